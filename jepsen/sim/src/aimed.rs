@@ -1,31 +1,34 @@
-//! Faults that are timed to a step of a protocol, which faults at random times hardly ever hit.
+//! Faults that are timed to one step of a protocol, which random faults hardly ever hit.
 //!
-//! | fault | what it meets |
+//! Each scenario records a *strike* when it starts. It ends as *healed* if it reached the intended
+//! state, or as *missed* otherwise. A violated guarantee is recorded as a *finding*.
+//!
+//! | fault | the bugs that it exposes |
 //! |---|---|
-//! | `rot-all` | what is served, counted or healed unchecked, and what has no second copy |
-//! | `slow-reader` | garbage that goes while somebody still reads it |
-//! | `lister` | lists that a majority has not confirmed |
-//! | `racers` | conditions that are judged before the write is ordered |
-//! | `hang-up` (`client`) | what becomes of a write whose client is gone |
-//! | `move-slots` (`moves`) | writes that a move of their slot does not meet, or that go to where it was |
-//! | `return-slots` (`returns`) | disks that drop a slot which is on its way back |
-//! | `cut-voter` | votes that are given before they are durable |
-//! | `kill-builder` (`builder`) | snapshots that have other rows than those of the entry that they name |
-//! | `kill-filled`, `cut-filled` (`filled`) | what is left of the old rows of a replica that gets a snapshot, and of the snapshot |
-//! | `cut-map` (`map`) | rows of a map that do not come and go with the name of their entry |
-//! | `kill-heir` (`heir`) | keys of a range that has ended, where a replica of it is left |
-//! | `lone-disk` (`lone`) | shards that are counted and were refused, or are not durable, or are too few |
-//! | `cut-twice` (`twice`) | files whose names are not durable |
-//! | `rot-kept` (`kept`) | shards that are healed as what they are not |
+//! | `rot-all` | data that is served, counted or repaired unverified, or has no second copy |
+//! | `slow-reader` | garbage that is deleted while it is being read |
+//! | `lister` | listings that a majority has not confirmed |
+//! | `racers` | conditions that are evaluated before the write is ordered |
+//! | `hang-up` (`client`) | mishandled writes of a disconnected client |
+//! | `move-slots` (`moves`) | writes that a slot move misses, or that go to the old disk |
+//! | `return-slots` (`returns`) | disks that drop a slot while it moves back to them |
+//! | `cut-voter` | votes that are granted before they are durable |
+//! | `kill-builder` (`builder`) | snapshots whose rows do not match their log index |
+//! | `kill-filled`, `cut-filled` (`filled`) | stale rows or a lost snapshot after a snapshot install |
+//! | `cut-map` (`map`) | rows that are not stored atomically with the applied index |
+//! | `kill-heir` (`heir`) | merged keys that a leftover replica overwrites |
+//! | `lone-disk` (`lone`) | acknowledgements with refused, unsynced or too few shards |
+//! | `cut-twice` (`twice`) | files whose directory entries are not durable |
+//! | `rot-kept` (`kept`) | shards that are repaired with the wrong content |
 //! | `move-inline` (`inline`) | inline content that changes while it moves to the data disks |
-//! | `waiting-garbage` (`garbage`) | what a collector of garbage takes to be as it was before it had to wait |
-//! | `split-moving` (`moving`) | members of a new range that are those of a change that is not done |
-//! | `lone-leader` (`alone`) | commands of which it is said too early that they were not done |
-//! | `late-leader` (`alone`) | commands that are answered, or applied, before they are committed |
+//! | `waiting-garbage` (`garbage`) | a collector that acts on state it read before a wait |
+//! | `split-moving` (`moving`) | a new range that inherits an unfinished membership change |
+//! | `lone-leader` (`alone`) | commands that are reported as not applied too early |
+//! | `late-leader` (`alone`) | commands that are answered or applied before they are committed |
 //! | `revoke` (`revoke`) | keys and settings that a node still uses after their removal was acknowledged |
 //! | `partial-partitions`, `root-outage`, `node-failures` (`availability`) | requests that stall although their range has a quorum |
 //! | `tear-tails` (`torn_tails`) | replicas that never vote again |
-//! | `give-up-move` (`given_up`) | replicas that leave although they are needed |
+//! | `give-up-move` (`given_up`) | replicas that remove themselves although they are needed |
 
 mod alone;
 mod availability;
@@ -81,7 +84,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const PAGE_BYTES: u64 = 4096;
-/// No segment of a simulation has more.
+/// The most pages in a simulated segment.
 const PAGES: u64 = (8 << 20) / PAGE_BYTES;
 const READERS: usize = 3;
 /// The number of the first client that only lists.
@@ -91,17 +94,17 @@ const LIST_EVERY: Duration = Duration::from_millis(25);
 /// The number of the first client that races.
 const RACER: u64 = 60;
 const RACES: usize = 10;
-/// A new leader asks for the next write this long after it has got a vote, or later.
+/// The polling interval. A new leader requests its next write no sooner than this after a vote.
 const TICK: Duration = Duration::from_millis(1);
-/// So many of them an election takes at most.
+/// The most ticks that an election takes.
 const TICKS_MAX: usize = 5_000;
-/// Often enough to meet a moment in which nothing is under way.
+/// Short enough to catch a moment without entries in flight.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
-/// After so long a node that has started says in which term it is.
+/// A restarted node reports its term within this time.
 const TOLD_AFTER: Duration = Duration::from_millis(50);
 
-/// Whether every process goes on, hears all others and has its disks: then no read fails, and nothing is left over. A rare
-/// turn may take an answer for lost, and then somebody asks again.
+/// Whether the run's faults leave all processes, links and disks working, so that no read may fail
+/// and nothing may leak. A rare turn may still drop a reply, which causes a retry.
 pub(crate) fn is_calm(options: &Options) -> bool {
     options.faults.iter().all(is_harmless)
 }
@@ -124,19 +127,20 @@ pub(crate) fn is_harmless(fault: &Fault) -> bool {
     )
 }
 
-/// Flips a byte of each page of every segment, but for their headers; how many segments there are.
+/// Flips one byte in every page of every segment, except the header page. Returns the number of
+/// segments.
 pub(crate) fn rot_all(machine: &Machine, within_page: u64) -> usize {
     let segments = machine.segments();
     for path in &segments {
         for page in 1..PAGES {
-            // a byte beyond the end is none
+            // Flips beyond the end of the file fail harmlessly.
             drop(machine.host.disk().flip(path, page * PAGE_BYTES + within_page));
         }
     }
     segments.len()
 }
 
-/// One that opens an object, and takes its bytes later.
+/// A client that opens an object and reads its content later.
 struct Reader {
     gateway: usize,
     key: String,
@@ -144,7 +148,8 @@ struct Reader {
     open_for: Duration,
 }
 
-/// Some clients open objects and read them much later, when they were overwritten: garbage waits for them (D2, C5).
+/// Opens objects and reads them seconds later, when they may have been overwritten. Garbage
+/// collection must wait for these reads (D2, C5).
 pub(crate) async fn read_slowly(
     world: &World,
     recorder: &Recorder,
@@ -192,7 +197,7 @@ impl Reader {
             Ok(Some(Ok(bytes))) if !is_written(recorder, &bytes) => {
                 recorder.find("C5", format!("{key}: a slow reader got bytes of no write"));
             }
-            // there was none, it may fail now, or its gateway has died
+            // The object did not exist, a fault explains the failure, or the gateway died.
             Ok(_) | Err(_) => {}
         }
     }
@@ -214,7 +219,7 @@ pub(crate) async fn list_often(world: &World, recorder: &Recorder, options: &Opt
     recorder.healed(strike, at, "their lists are in the history");
 }
 
-/// Clients create the same objects at the same moments, each through a gateway of its own: one of them may win (C3).
+/// Creates the same keys concurrently through all gateways. At most one client may succeed (C3).
 pub(crate) async fn race(world: &World, recorder: &Recorder, options: &Options) {
     let strike = recorder.strike("racers", "a client at each gateway".to_owned());
     let at = recorder.now_us();
@@ -226,7 +231,7 @@ pub(crate) async fn race(world: &World, recorder: &Recorder, options: &Options) 
         })
         .collect();
     for race in 0..RACES {
-        // nobody else knows the key, and the moment makes it a new one
+        // The timestamp makes the key unique to this strike.
         let key = format!("race-{at}-{race}");
         join_all(racers.iter_mut().map(|(gateway, racer)| racer.create(*gateway, &key))).await;
         if world.is_safety_over() {
@@ -236,8 +241,8 @@ pub(crate) async fn race(world: &World, recorder: &Recorder, options: &Options) 
     recorder.healed(strike, at, "who won is in the history");
 }
 
-/// A leader is cut off, and whoever votes first then loses its power at once. When it is back, and before it hears of others, it
-/// has to know that it has voted (R7).
+/// Isolates a leader, and cuts the power of the first node that votes in the resulting election.
+/// After restarting in isolation, that node must remember the term of its vote (R7).
 pub(crate) async fn cut_voter(world: &World, recorder: &Recorder, dice: &Dice) {
     let all = standings(world);
     let leads = all.iter().filter(|(node, group)| group.leader == Some(NodeId(*node as u64)));
@@ -257,7 +262,7 @@ pub(crate) async fn cut_voter(world: &World, recorder: &Recorder, dice: &Dice) {
     cut_off(world, node);
     world.start(node - 1).await;
     tokio::time::sleep(TOLD_AFTER).await;
-    // 0: it has not told yet, or has no such replica any more
+    // 0 means that the node has not reported yet, or no longer has the replica.
     let now = terms(world).get(&(node, range)).copied().unwrap_or_default();
     if (1..term).contains(&now) {
         let what = format!("{range} on node-{node} had voted in term {term}, and is in {now}");
@@ -267,7 +272,7 @@ pub(crate) async fn cut_voter(world: &World, recorder: &Recorder, dice: &Dice) {
     recorder.healed(strike, at, &format!("node-{node} lost its power in term {term}"));
 }
 
-/// In which terms the replicas are, by the number of their node.
+/// The term of each replica, by node number and range.
 type Terms = BTreeMap<(usize, RangeId), u64>;
 
 fn terms(world: &World) -> Terms {
@@ -275,7 +280,7 @@ fn terms(world: &World) -> Terms {
     standings.map(|(node, group)| ((node, group.range), group.term)).collect()
 }
 
-/// Who but this node is in a later term first, and in which.
+/// Waits for a node other than `but` to enter a later term. Returns the node, range and term.
 async fn first_vote(world: &World, but: usize, before: &Terms) -> Option<(usize, RangeId, u64)> {
     for _ in 0..TICKS_MAX {
         tokio::time::sleep(TICK).await;
@@ -289,14 +294,14 @@ async fn first_vote(world: &World, but: usize, before: &Terms) -> Option<(usize,
     None
 }
 
-/// How a range stands on a node; `None`: it does not run there.
+/// The status of a range's replica on a node, if it runs there.
 fn standing(world: &World, node: usize, range: RangeId) -> Option<GroupStatus> {
     let mut all = standings(world).into_iter();
     let found = all.find(|(other, group)| *other == node && group.range == range);
     found.map(|(_, group)| group)
 }
 
-/// A node that follows another one in the range that clients write to, and that range: no other one has so many entries.
+/// A follower of the data range with the longest log, which clients write to, and that range.
 fn follower(world: &World) -> Option<(usize, RangeId)> {
     let all = standings(world);
     let data = all.iter().filter(|(_, group)| group.range != RangeId::ROOT);
@@ -308,8 +313,8 @@ fn follower(world: &World) -> Option<(usize, RangeId)> {
     all.iter().find(follows).map(|(node, _)| (*node, range))
 }
 
-/// The move of all replicas of a range but one, to the nodes that have none. `None`: the map lacks somebody who has joined, and
-/// the range would be left with fewer.
+/// A move of all replicas except `stays` to the metadata nodes that have none. `None` unless the
+/// map has exactly as many such nodes, so that the number of replicas is kept.
 fn move_of_others(map: &ClusterMap, range: &RangeDescriptor, stays: NodeId) -> Option<ReplicaMove> {
     let voters = &range.voters;
     let is_free = |node: &&Node| node.roles.contains(&Role::Meta) && !voters.contains(&node.id);
@@ -318,7 +323,7 @@ fn move_of_others(map: &ClusterMap, range: &RangeDescriptor, stays: NodeId) -> O
     (to.len() == from.len()).then_some(ReplicaMove { range: range.id, from, to })
 }
 
-/// Nobody hears this node, and it hears nobody.
+/// Isolates a node in both directions. `node` counts from 1.
 fn cut_off(world: &World, node: usize) {
     let (all, fabric) = (world.addresses(), world.fabric());
     let own = all[node - 1];
@@ -328,7 +333,7 @@ fn cut_off(world: &World, node: usize) {
     }
 }
 
-/// All machines lose their power, and whatever was not synced. Then they start again.
+/// Cuts the power of all machines, losing all unsynced writes, and restarts them.
 async fn cut_all(world: &World) {
     for index in 0..world.count() {
         world.cut(index, CutStyle::DropAll).await;
@@ -336,7 +341,7 @@ async fn cut_all(world: &World) {
     world.start_all().await;
 }
 
-/// Looks again and again, and for the last time when the patience is over; `false`: it does not come true in time.
+/// Polls a condition, and returns `false` if it is still false after the timeout.
 async fn comes_true(patience: Duration, is_true: impl Fn() -> bool) -> bool {
     let began = Instant::now();
     while !is_true() {
@@ -348,7 +353,7 @@ async fn comes_true(patience: Duration, is_true: impl Fn() -> bool) -> bool {
     true
 }
 
-/// Whether bytes are all of one write.
+/// Whether `bytes` are the complete content of one write.
 fn is_written(recorder: &Recorder, bytes: &[u8]) -> bool {
     claimed(bytes).is_some_and(|value| {
         recorder.length(value) == Some(bytes.len()) && content_of(value, bytes.len()) == bytes

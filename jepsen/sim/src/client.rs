@@ -1,7 +1,8 @@
-//! A client: one operation after another through the gateways' S3 backend, each recorded as it was seen.
+//! A simulated client. It sends one operation at a time to a gateway's S3 backend, and records each
+//! request and outcome in the history.
 //!
-//! A request runs as a task of its gateway's process: when that dies, the client sees a cut connection, which is an
-//! unknown outcome for a write (C7).
+//! A request runs as a task in the gateway's process. If that dies, the client sees a broken
+//! connection, which for a write is an unknown outcome (C7).
 
 mod buckets;
 mod halves;
@@ -32,13 +33,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) const BUCKET: &str = "simulated";
-/// Beyond every gap that the contract allows.
+/// The request timeout. It is longer than any stall that the guarantees allow.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(25);
 const PAGE_KEYS: u32 = 5;
-/// Fewer bytes out of an object do not say of which value they are.
+/// A shorter slice of an object does not identify its value.
 const NAMING_BYTES: usize = 8;
 
-/// The ETag of each value, as an answer told it.
+/// The ETag of each value, as learned from replies.
 #[derive(Clone, Default)]
 pub(crate) struct Etags(Arc<Mutex<BTreeMap<u64, Etag>>>);
 
@@ -57,7 +58,7 @@ impl Etags {
     }
 }
 
-/// One client.
+/// One sequential client.
 pub(crate) struct Client {
     number: u64,
     world: World,
@@ -66,18 +67,18 @@ pub(crate) struct Client {
     dice: Dice,
     /// The last value that it saw under a key.
     seen: BTreeMap<String, u64>,
-    /// It goes away in the middle of some requests.
+    /// Whether it disconnects in the middle of some requests.
     hangs_up: bool,
     /// The workload for which its successful requests count.
     workload: Option<Work>,
 }
 
-/// What a request came to, for a client that may have lost its gateway.
+/// The outcome of a request, as the client sees it.
 enum Reply<T> {
     Answer(Result<T, Failure>),
-    /// Cut, or no answer in time.
+    /// The connection broke or the request timed out.
     Nothing,
-    /// Nobody was asked.
+    /// The gateway was down, so nothing was sent.
     NoGateway,
 }
 
@@ -95,7 +96,7 @@ impl Client {
         Self { number, world, recorder, etags, dice, seen, hangs_up, workload: None }
     }
 
-    /// Works until it is told to end.
+    /// Runs random operations until the safety phase ends.
     pub(crate) async fn work(mut self, options: Options) {
         self.hangs_up = options.faults.contains(&Fault::HangUp);
         while !self.world.is_safety_over() {
@@ -116,7 +117,7 @@ impl Client {
         }
     }
 
-    /// Does something beside what the others do, until it is told to end.
+    /// Runs an additional workload until the safety phase ends.
     pub(crate) async fn do_beside(mut self, work: Work, options: Options) {
         self.workload = Some(work);
         match work {
@@ -139,10 +140,10 @@ impl Client {
         }
     }
 
-    /// Looks at what that has left. `true`: every answer came.
+    /// Reads the final state of a workload. Returns whether every request was answered.
     pub(crate) async fn audit_beside(&self, work: Work, gateway: usize) -> bool {
         match work {
-            // objects in parts are objects
+            // The main audit covers multipart objects.
             Work::Uploads
             | Work::Large
             | Work::Feed
@@ -160,7 +161,7 @@ impl Client {
         }
     }
 
-    /// Asks a gateway.
+    /// Runs a request in a gateway's process, with a timeout.
     async fn ask<T, F, W>(&self, gateway: usize, work: W) -> Reply<T>
     where
         T: Send + 'static,
@@ -191,7 +192,8 @@ impl Client {
         }
     }
 
-    /// How long a request is waited for. Whoever hangs up ends it at its gateway, wherever it is.
+    /// The timeout of the next request. A client that hangs up cancels the request at an arbitrary
+    /// point.
     fn patience(&self) -> Duration {
         let leaves = self.hangs_up && self.dice.percent(25);
         if leaves { self.dice.millis(1, 60) } else { PATIENCE }
@@ -217,7 +219,7 @@ impl Client {
         self.put_of(gateway, key, length).await
     }
 
-    /// The same, of so many bytes.
+    /// Like [`Self::put`], with a given length.
     pub(crate) async fn put_of(&mut self, gateway: usize, key: &str, length: usize) -> bool {
         let value = self.recorder.new_value(length);
         let bytes = Some(length as u64);
@@ -225,7 +227,7 @@ impl Client {
         self.write(gateway, key, value, WriteCondition::Always, action).await
     }
 
-    /// Writes the next value where there is no object.
+    /// Writes the next value if the key has no object.
     pub(crate) async fn create(&mut self, gateway: usize, key: &str) {
         let length = self.length();
         let value = self.recorder.new_value(length);
@@ -321,7 +323,7 @@ impl Client {
             }
             Failure::QuotaExceeded if self.world.had_quota() => End::failed(Why::Unavailable),
             Failure::Unknown(_) => End::UNKNOWN,
-            // nothing that these clients do is answered so
+            // No request of these clients may get these errors.
             Failure::NoSuchBucket
             | Failure::NoSuchVersion
             | Failure::DeleteMarker { .. }
@@ -341,7 +343,7 @@ impl Client {
         }
     }
 
-    /// Reads a whole object. `true`: it was answered, be it that there is none.
+    /// Reads a whole object. Returns whether the read succeeded, which includes finding no object.
     pub(crate) async fn get(&mut self, gateway: usize, key: &str) -> bool {
         let action = Action::Get { key: key.to_owned(), value: None };
         let number = Self::gateway_number(gateway);
@@ -360,7 +362,7 @@ impl Client {
         end.kind == Kind::Ok
     }
 
-    /// A read changes nothing: where it was broken off, it simply failed.
+    /// A read has no effect, so an unknown outcome counts as a failure.
     fn end_of_read(&self, failure: &Failure) -> End {
         match failure {
             Failure::Internal(_) | Failure::Unknown(_) => End::failed(Why::Unavailable),
@@ -371,7 +373,7 @@ impl Client {
     async fn read(&self, gateway: usize, key: &str, span: Span) -> Reply<(Etag, Bytes)> {
         let place = place(key);
         self.ask(gateway, move |backend| async move {
-            // that versions are kept changes nothing of what a key has now
+            // In a versioned bucket, a delete marker means that the key has no object.
             let found = backend.get(&place, None, span).await.map_err(|failure| match failure {
                 Failure::DeleteMarker { .. } => Failure::NoSuchKey,
                 other => other,
@@ -386,7 +388,7 @@ impl Client {
         .await
     }
 
-    /// What a whole body shows.
+    /// Checks the content and ETag of a whole object, and returns the result for the history.
     fn judge(&mut self, key: &str, etag: &Etag, bytes: &Bytes) -> (Action, End) {
         let Some(value) = self.value_of(bytes) else {
             let all = bytes.len();
@@ -403,14 +405,14 @@ impl Client {
         (Action::Get { key: key.to_owned(), value: Some(value) }, End::OK)
     }
 
-    /// The value whose bytes these are, all of them.
+    /// The value whose complete content is `bytes`.
     fn value_of(&self, bytes: &Bytes) -> Option<u64> {
         let value = claimed(bytes)?;
         let length = self.recorder.length(value)?;
         (content_of(value, length) == *bytes).then_some(value)
     }
 
-    /// Reads a range of an object of which it has seen a value.
+    /// Reads a byte range, chosen from the length of the last value seen under the key.
     async fn slice(&mut self, gateway: usize, key: &str) {
         let length = self.seen.get(key).and_then(|&value| self.recorder.length(value));
         let Some(length) = length else {
@@ -426,14 +428,14 @@ impl Client {
         let span = Span::Between { first: from, last: from + wanted - 1 };
         let (action, end) = match self.read(gateway, key, span).await {
             Reply::Answer(Ok((etag, bytes))) => match self.etags.value_of(&etag) {
-                // another value may have the same few bytes there, and then nobody can say which was read
+                // Several values may share so few bytes, so the read cannot be attributed.
                 None if bytes.len() < NAMING_BYTES => {
                     (asked(None, Vec::new()), End::failed(Why::Refused))
                 }
                 tag => (asked(tag, self.pieces(tag, from, &bytes)), End::OK),
             },
             Reply::Answer(Err(Failure::NoSuchKey)) => (asked(None, Vec::new()), End::OK),
-            // a shorter object is there by now
+            // A shorter object has replaced it.
             Reply::Answer(Err(Failure::SpanOutside { .. })) => {
                 (asked(None, Vec::new()), End::failed(Why::Refused))
             }
@@ -444,7 +446,8 @@ impl Client {
         self.recorder.end(operation, self.number, number, action, end);
     }
 
-    /// Whose bytes a range has: those of the value that its ETag names, else of any that has them there.
+    /// Attributes a byte range to the value of its ETag if that matches, or else to the newest that
+    /// does.
     fn pieces(&self, tag: Option<u64>, from: u64, bytes: &Bytes) -> Vec<Piece> {
         let at = usize::try_from(from).unwrap_or(usize::MAX);
         let has = |value: u64| {
@@ -457,7 +460,7 @@ impl Client {
         vec![Piece { at: from, length: bytes.len() as u64, value }]
     }
 
-    /// Lists the bucket to its end; the keys, where all pages came.
+    /// Lists the whole bucket. Returns the keys if every page succeeded.
     pub(crate) async fn list(&self, gateway: usize) -> Option<Vec<String>> {
         let (mut all, mut after) = (Vec::new(), String::new());
         loop {
@@ -512,7 +515,7 @@ fn name_of(entry: &ListEntry) -> String {
     }
 }
 
-/// Bytes as they come from a client.
+/// A request body that delivers `content` in 32 KiB pieces.
 pub(crate) fn body(content: &Bytes) -> Upload {
     let pieces: Vec<Result<Bytes, Failure>> =
         content.chunks(32 << 10).map(|piece| Ok(content.slice_ref(piece))).collect();

@@ -1,4 +1,5 @@
-//! The bytes of a value: its number, then a stream that the number begins, so that a read names the write that it saw.
+//! Generates the content of a value: its number, followed by a pseudorandom stream seeded with that
+//! number. A read can thus identify and verify the write that it saw.
 
 use bytes::Bytes;
 
@@ -20,7 +21,7 @@ pub(crate) fn content_of(value: u64, length: usize) -> Bytes {
     bytes.into()
 }
 
-/// The value that bytes claim to be.
+/// The value number at the start of `bytes`. The rest is not verified.
 pub(crate) fn claimed(bytes: &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(bytes.get(..8)?.try_into().ok()?))
 }

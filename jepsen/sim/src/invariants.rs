@@ -1,7 +1,8 @@
-//! Promises that are looked at in the cluster itself, one file each. What clients saw is judged by `ashlar-check`.
+//! Checks of the guarantees against the cluster's internal state, one file each. The clients'
+//! history is checked separately, by `ashlar-check`.
 //!
-//! Some are broken for a moment only, or show in what was there before: [`watch`] looks at the nodes while faults strike, and
-//! [`Seen`] compares in the end.
+//! Some violations are transient, or show only against an earlier state. [`watch`] therefore
+//! samples the nodes during the faults, and [`Seen`] compares the samples with the final state.
 
 pub(crate) mod arrived;
 pub(crate) mod c13;
@@ -36,7 +37,7 @@ use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// What nodes have shown until now.
+/// The observations collected during the faults.
 #[derive(Default)]
 pub(crate) struct Seen {
     leaders: r1::Leaders,
@@ -45,7 +46,8 @@ pub(crate) struct Seen {
     deeds: deeds::Deeds,
 }
 
-/// Looks at all nodes, until the safety phase is over. It only reads what they have in memory: nothing of a run depends on it.
+/// Samples all nodes until the safety phase ends. It only reads their memory, so it does not affect
+/// the run.
 pub(crate) async fn watch(world: World, recorder: Recorder, options: Options) -> Seen {
     let mut seen = Seen::default();
     while !world.is_safety_over() {
@@ -63,12 +65,12 @@ pub(crate) async fn watch(world: World, recorder: Recorder, options: Options) ->
 }
 
 impl Seen {
-    /// What nodes have done by themselves, and how often that was seen.
+    /// The automatic actions of the nodes that were observed, with their counts.
     pub(crate) fn deeds(&self) -> [(String, usize); 2] {
         self.deeds.counted()
     }
 
-    /// Compares with what nodes show once all of them serve again, and nobody writes.
+    /// Runs the final comparisons, once all nodes serve again and the writers have stopped.
     pub(crate) fn check(mut self, world: &World, recorder: &Recorder, options: &Options) {
         let standings = standings(world);
         self.leaders.look(recorder, &standings);
@@ -79,10 +81,10 @@ impl Seen {
     }
 }
 
-/// How a group stands on a node, with the number of that.
+/// A node number, counted from 1, and the status of one of its replicas.
 pub(crate) type Standing = (usize, GroupStatus);
 
-/// Those of all nodes that serve.
+/// The replica statuses of all running nodes.
 pub(crate) fn standings(world: &World) -> Vec<Standing> {
     let mut all = Vec::new();
     for index in 0..world.count() {

@@ -1,14 +1,17 @@
-//! All others of a range die under its leader, which then gets commands that nobody else has. What becomes of those depends on
-//! who comes back first. Until then nobody may say that they were done, nor that they were not.
+//! Kills all followers of a range, then sends commands that only the leader logs.
 //!
-//! | fault | who comes back | the commands |
+//! Their fate depends on which nodes return first. Until then the commands must be reported neither
+//! as applied nor as not applied.
+//!
+//! | fault | recovery | the commands |
 //! |---|---|---|
-//! | `lone-leader` | the others, to the leader, when its clients have given up | are done after all (C7) |
-//! | `late-leader` | the others, and the leader when they have another one | never were (R5, R6) |
+//! | `lone-leader` | the followers rejoin the leader after its clients gave up | commit late (C7) |
+//! | `late-leader` | the followers elect a new leader before the old one returns | are lost (R5, R6) |
 //!
-//! The clients ask through the leader's own gateway, the only one that is left. That takes a node for silent which answers
-//! nothing for a second, and then says by itself that it does not know. But a leader that does not lead the root as well goes on
-//! to answer those who look for the root: so it is heard, and what it says of the commands counts.
+//! Clients use the leader's own gateway, the only one left. A gateway reports an unknown outcome on
+//! its own if a node is silent for a second, which would hide the leader's reply. The scenario
+//! therefore needs a leader that does not lead the root: it keeps answering searches for the root,
+//! so the gateway waits for it.
 
 use super::comes_true;
 use super::heir::{ask, leader_of};
@@ -21,30 +24,31 @@ use ashlar_types::{KeyPoint, RangeId};
 use futures::future::{join, join_all};
 use std::time::Duration;
 
-/// The number of the first client that asks the leader.
+/// The number of the first client.
 const OWNER: u64 = 110;
-/// Their commands go into one entry. Each gives up at another moment, and one whose last question was cut short does not know.
+/// Their commands share one log entry. Each times out at a different moment, and a client whose
+/// last attempt was interrupted gets an unknown outcome.
 const OWNERS: u64 = 8;
-/// All objects lie in the metadata: there is nobody who could take shards.
+/// Small enough to be inline, since no other node is left to store shards.
 const BYTES: usize = 100;
 /// How long the cluster may take for a step.
 const STEP_MAX: Duration = Duration::from_secs(15);
-/// A gateway remembers the bucket for a second, and could not ask for it again.
+/// A gateway caches the bucket for one second, and cannot refresh it without the root.
 const REST_MAX: Duration = Duration::from_millis(500);
-/// Longer than a leader takes that answers before it knows.
+/// Long enough for a faulty leader to reply before the commit.
 const DIES_AFTER: Duration = Duration::from_millis(1_500);
 
 /// A client, and the key of its own object.
 type Owner = (Client, String);
 
-/// Who is left alone, and who has died.
+/// The surviving leader and its killed followers, as machine indexes.
 struct Alone {
     range: RangeId,
     leader: usize,
     others: Vec<usize>,
 }
 
-/// See the module.
+/// Runs `lone-leader`: the followers return, and the leader's writes commit late.
 pub(crate) async fn lone_leader(world: &World, recorder: &Recorder, options: &Options) {
     let at = recorder.now_us();
     let name = format!("alone-{at:012}");
@@ -56,7 +60,7 @@ pub(crate) async fn lone_leader(world: &World, recorder: &Recorder, options: &Op
     };
     let writing = owners.iter_mut().map(|(owner, key)| owner.put_of(leader, key, BYTES));
     join_all(writing).await;
-    // one after another: they shall find a leader, and not elect one among themselves that lacks the writes
+    // One at a time, so that they find the leader instead of electing one that lacks the writes.
     for &other in &others {
         world.start(other).await;
     }
@@ -64,7 +68,7 @@ pub(crate) async fn lone_leader(world: &World, recorder: &Recorder, options: &Op
     recorder.healed(strike, at, &format!("node-{} was alone with writes", leader + 1));
 }
 
-/// See the module.
+/// Runs `late-leader`: the leader dies with uncommitted deletes, and returns after its replacement.
 pub(crate) async fn late_leader(world: &World, recorder: &Recorder, options: &Options) {
     let at = recorder.now_us();
     let name = format!("alone-{at:012}");
@@ -97,8 +101,8 @@ fn owners(world: &World, recorder: &Recorder, options: &Options, name: &str) -> 
     (OWNER..OWNER + OWNERS).map(|number| (owner(number), format!("{name}-{number}"))).collect()
 }
 
-/// Each owner writes its object. Then all voters but the leader die, in a moment in which nothing is under way in the range: an
-/// entry that waits for them would keep all later ones out of the log. An error says why nobody has died.
+/// Writes each owner's object, then kills the followers while no entry is in flight. An uncommitted
+/// entry would keep later ones out of the log. An error explains why no node was killed.
 async fn leave_alone(
     world: &World,
     options: &Options,
@@ -142,14 +146,14 @@ async fn range_of(world: &World, key: &str) -> Option<RangeId> {
     ask(world, STEP_MAX, looking).await
 }
 
-/// Whether all that the leader has in its log is committed.
+/// Whether the leader's whole log is committed.
 fn is_at_rest(world: &World, range: RangeId, leader: usize) -> bool {
     let all = standings(world);
     let mut own = all.iter().filter(|(node, group)| *node == leader + 1 && group.range == range);
     own.any(|(_, group)| group.last == group.committed)
 }
 
-/// Each owner looks for its object through every gateway: the history tells what became of it.
+/// Reads each object through every gateway, so that the history records the outcome.
 async fn read_all(options: &Options, owners: &mut [Owner]) {
     for gateway in 0..usize::from(options.gateways) {
         join_all(owners.iter_mut().map(|(owner, key)| owner.get(gateway, key))).await;

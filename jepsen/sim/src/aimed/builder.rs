@@ -1,9 +1,11 @@
-//! A snapshot is written while its range goes on, and whoever has written it is killed (R4, R8).
+//! `kill-builder`: kills a follower right after it has written a snapshot while applying entries
+//! (R4, R8).
 //!
-//! It is of the moment at which it was begun: what is applied before its rows are read belongs to the next one. In a simulation
-//! hardly anything ever comes in between, and a kill has to follow before there is a newer one. So a disk keeps an entry waiting
-//! for longer than the node takes to ask for snapshots. What is asked for then queues up behind that entry, with more entries
-//! behind it: the snapshot is begun, the next entry is applied, and only then the rows are read.
+//! A snapshot must show the state at its start, without entries applied before its rows are read. A
+//! simulation rarely applies one in that gap, and the kill must also precede the next snapshot. The
+//! scenario therefore stalls one entry on the disk until the node has requested a snapshot. The
+//! request queues after that entry and before later ones, so the snapshot starts, the next entry is
+//! applied, and only then are the rows read.
 
 use super::{TICK, TICKS_MAX, follower, standing};
 use crate::client::{Client, Etags};
@@ -20,16 +22,17 @@ use tokio::time::Instant;
 
 /// The number of the first client that lets the log grow.
 const WRITER: u64 = 90;
-/// Such an object lies in the metadata, and a few of them are worth a snapshot.
+/// Stored inline, so that a few objects trigger a snapshot.
 const LARGE_BYTES: usize = 8_000;
-/// So that the range is never at rest, and the run is not all about this.
+/// Keeps the range busy without dominating the run.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Who comes to the disk next waits for so long. A node looks four times a second whether snapshots are due.
+/// The length of the disk stall. A node checks four times a second whether snapshots are due.
 const HELD: Duration = Duration::from_millis(400);
-/// A range that goes on for longer is not what waits.
+/// If the range is still applying entries this long after a stall began, the stall hit another
+/// task.
 const SOON: Duration = Duration::from_millis(30);
 
-/// See the module.
+/// Runs the scenario.
 pub(crate) async fn kill_builder(world: &World, recorder: &Recorder, options: &Options) {
     let Some((node, range)) = follower(world) else { return };
     let strike = recorder.strike("kill-builder", format!("node-{node}"));
@@ -52,7 +55,7 @@ pub(crate) async fn kill_builder(world: &World, recorder: &Recorder, options: &O
     }
 }
 
-/// Until it is told to end, or is not answered.
+/// Writes until `is_over` is set or a write fails.
 async fn write_on(mut writer: Client, gateway: usize, is_over: &AtomicBool) {
     let key = format!("large-{gateway}");
     while !is_over.load(Ordering::Relaxed) && writer.put_of(gateway, &key, LARGE_BYTES).await {
@@ -60,7 +63,7 @@ async fn write_on(mut writer: Client, gateway: usize, is_over: &AtomicBool) {
     }
 }
 
-/// Waits until a replica has stood still for long, and has a new snapshot as soon as it goes on.
+/// Stalls the disk until the replica has a new snapshot right after a long pause in applying.
 async fn has_built_late(world: &World, node: usize, range: RangeId) -> bool {
     let told = || standing(world, node, range).map(|group| (group.applied, group.snapshot));
     let Some(mut before) = told() else { return false };
@@ -76,7 +79,7 @@ async fn has_built_late(world: &World, node: usize, range: RangeId) -> bool {
             moved = Instant::now();
         }
         if moved.duration_since(held) > SOON {
-            // somebody else waits, mostly the log: the next one is the range
+            // The stall hit another task, usually the log. The range is next to use the disk.
             hold_up(world, node - 1);
             held = Instant::now();
         }
@@ -85,7 +88,7 @@ async fn has_built_late(world: &World, node: usize, range: RangeId) -> bool {
     false
 }
 
-/// Something else on the machine reads, and that takes long: who comes to the disk next waits for it.
+/// Issues a slow read on the machine, which delays the next disk access by [`HELD`].
 fn hold_up(world: &World, index: usize) {
     let conduct = &world.hardware(index).conduct;
     conduct.set_pace(DiskPace { call: HELD, ..DiskPace::default() });

@@ -1,13 +1,14 @@
-//! A replica lacks what no log has any more, so that its leader fills it with a snapshot, and its node is killed right behind that,
-//! or loses its power (C6, R4, R8).
+//! `kill-filled` and `cut-filled`: kills a node, or cuts its power, right after one of its replicas
+//! has installed a snapshot from the leader (C6, R4, R8).
 //!
-//! The rows of the snapshot take the place of all that the replica had: what has been removed meanwhile may not stay. And its log
-//! goes on behind them: until it writes a snapshot of its own, the one that came is all that it has of before.
+//! The snapshot must replace all the replica's rows, including those deleted meanwhile. It must
+//! also be durable, because the log continues after it and nothing else holds the earlier state.
 //!
-//! 1. A node that follows is cut off. An object is deleted, and another one is written again and again, until the logs of all
-//!    others begin behind what that node has.
-//! 2. It hears them again, and is filled. All its rows are counted.
-//! 3. It dies. Before it hears of others, who would fill it once more, it has to have the whole range.
+//! 1. A follower is isolated. One object is deleted and another is rewritten until all other
+//!    replicas have purged the entries that the follower lacks.
+//! 2. The follower reconnects and installs a snapshot. Its rows are checked.
+//! 3. It crashes and restarts in isolation, where it gets no new snapshot. It must have the whole
+//!    range.
 
 use super::{TICK, cut_off, follower, standing};
 use crate::client::{Client, Etags};
@@ -23,12 +24,12 @@ use tokio::time::Instant;
 /// The number of the client that writes.
 const WRITER: u64 = 95;
 const SMALL_BYTES: usize = 100;
-/// Such an object lies in the metadata, too, and a few of them are worth a snapshot.
+/// Stored inline, so that a few objects trigger a snapshot.
 const LARGE_BYTES: usize = 8_000;
 /// How long the cluster may take for a step.
 const STEP_MAX: Duration = Duration::from_secs(15);
 
-/// See the module. `fault` says how it dies.
+/// Runs the scenario. `fault` selects a kill or a power cut.
 pub(crate) async fn end_filled(
     world: &World,
     recorder: &Recorder,
@@ -46,7 +47,7 @@ pub(crate) async fn end_filled(
     }
 }
 
-/// What came of it; an error says why nobody died.
+/// Returns a description of the outcome, or the reason why no node was crashed.
 async fn fill_and_end(
     world: &World,
     recorder: &Recorder,
@@ -59,7 +60,7 @@ async fn fill_and_end(
         return Err("the object was not written");
     }
     let (node, range) = follower(world).ok_or("nobody follows a leader")?;
-    // on the next node
+    // Node numbers start at 1, so this is the next node's gateway.
     let gateway = node % usize::from(options.gateways);
     cut_off(world, node);
     let behind = leave_behind(world, (node, range), writer, gateway, key).await;
@@ -84,7 +85,7 @@ async fn fill_and_end(
     Ok(format!("node-{node} was filled, and died"))
 }
 
-/// Writes until no other log has what comes next for a replica; gives the last entry that it has.
+/// Writes until all other logs have purged the replica's next entry. Returns its last index.
 async fn leave_behind(
     world: &World,
     (node, range): (usize, RangeId),
@@ -107,7 +108,8 @@ async fn leave_behind(
     Err("the others still have what the replica lacks")
 }
 
-/// Whether the log of a replica begins behind what it had, within a time: only a snapshot makes that so.
+/// Waits until the replica's log starts after index `had`, which shows that it installed a
+/// snapshot.
 async fn is_filled(world: &World, (node, range): (usize, RangeId), had: Option<u64>) -> bool {
     let began = Instant::now();
     while began.elapsed() < STEP_MAX {

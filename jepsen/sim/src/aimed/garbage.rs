@@ -1,18 +1,20 @@
-//! Garbage has to wait, and meanwhile all changes that its collector has looked at before (D2, D3).
+//! `waiting-garbage`: delays the garbage collector, and changes everything it has read (D2, D3).
 //!
-//! A collector reads its queue and the cluster map, waits for the reads that are open then, and deletes. Mostly nothing happens
-//! in between. Here a read takes long, and later the moves of slots do:
+//! A collector reads its queue and the cluster map, waits for the open reads, then deletes. Usually
+//! nothing happens in between. This scenario stalls a read, and later the slot moves:
 //!
-//! 1. Some objects become a range of their own. A read stalls before it knows its extents, and then they are deleted: their
-//!    extents must wait for that read. A download of another object stays open until step 6, and delays nothing.
-//! 2. Slots of some of it move. The collector does not know where they are now, so that it may not forget what was in them.
-//! 3. One more object is opened, and deleted. That is no garbage of before the wait, and has to stay.
-//! 4. The range has no objects any more, and still may not end: what waits in it would be forgotten.
-//! 5. The first read ends, and the collector deletes. Then the second one wants its bytes.
-//! 6. An operator pauses the moves, so that some slots stay in the middle of one. Objects come and go: what they had in these
-//!    slots is only where those move to.
+//! 1. Some objects are split into their own range. A read stalls before it knows its extents, and
+//!    the objects are deleted, so their extents must wait for it. A download of another object
+//!    stays open until step 6 and must delay nothing.
+//! 2. Some of their slots move. The collector's map is now stale, so it must keep those extents
+//!    queued.
+//! 3. Another object is opened and deleted. It was freed after the wait began, so it must be kept.
+//! 4. The range is now empty, but must refuse to merge, which would lose its queue.
+//! 5. The first read ends and the collector deletes. The second read then fetches its content.
+//! 6. Moves are paused halfway. Objects are written and deleted, and their shards in those slots
+//!    exist only on the destinations.
 //!
-//! What was forgotten is found in the end (`invariants/d3`).
+//! Leaked shards are detected at the end of the run (`invariants/d3`).
 
 use super::heir::{Sides, ask, part};
 use super::{is_calm, is_written};
@@ -32,35 +34,35 @@ use tokio::time::Instant;
 
 /// The number of the client that writes and deletes the objects.
 const OWNER: u64 = 80;
-/// It uses this gateway, and so do the reads.
+/// The gateway of that client and of the downloads.
 const GATEWAY: usize = 0;
 /// The stalled read uses another gateway, so that the collector gets the pins of [`GATEWAY`] before step 3.
 const STALLED_GATEWAY: usize = 1;
 const KEYS: usize = 8;
 /// All but the two that are read.
 const GARBAGE: usize = KEYS - 2;
-/// So many lie in shards, and are one extent.
+/// Large enough to be stored in shards, as one extent.
 const BYTES: usize = 20_000;
-/// A page of a queue.
+/// The page size for reading a garbage queue.
 const EXTENTS_MAX: u32 = 100;
-/// Slots that stand still in the middle of a move: of the largest simulation every fifth group has one.
+/// The slots to pause halfway through a move: one in every fifth group of the largest simulation.
 const SLOTS: usize = 48;
-/// Objects that come and go then.
+/// The objects that are written and deleted during the pause.
 const PASSING: usize = 16;
-/// A collector comes every second, and after a round in which somebody did not answer a bit later.
+/// The collector runs every second, or a little later after a round with an unresponsive node.
 const COLLECTOR_COMES: Duration = Duration::from_secs(5);
-/// Every node asks each second what is paused.
+/// Every node polls the pauses once a second.
 const PAUSE_HEARD: Duration = Duration::from_secs(2);
-/// For so long the range is asked again and again to end.
+/// For how long a merge of the range is requested.
 const ASKED_TO_END: Duration = Duration::from_secs(1);
 /// How long the cluster may take for a step.
 const STEP_MAX: Duration = Duration::from_secs(15);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// See the module.
+/// Runs the scenario.
 pub(crate) async fn keep_garbage_waiting(world: &World, recorder: &Recorder, options: &Options) {
     let at = recorder.now_us();
-    // behind the keys of all others, and of earlier strikes: nothing else may lie in the range
+    // Sorts after all other keys and earlier strikes, so that the new range holds nothing else.
     let name = format!("waiting-{at:012}");
     let strike = recorder.strike("waiting-garbage", name.clone());
     let mut owner = Client::new(OWNER, world, recorder, &Etags::default(), options.seed);
@@ -74,7 +76,7 @@ pub(crate) async fn keep_garbage_waiting(world: &World, recorder: &Recorder, opt
     }
 }
 
-/// Steps 1 to 5; gives the range.
+/// Steps 1 to 5. Returns the new range.
 async fn wait_for_a_read(
     world: &World,
     recorder: &Recorder,
@@ -101,7 +103,7 @@ async fn wait_for_a_read(
         move |client: ashlar_client::Client| async move { client.begin_merge(child).await.ok() };
     ask(world, ASKED_TO_END, ending).await;
     drop(awaited);
-    // what has not moved goes now, so that fewer are left
+    // The extents whose slots did not move are deleted now, so the queue shrinks.
     let left = waiting(world, child, |extents| extents <= GARBAGE).await;
     left.ok_or("the collector has not come behind the read")?;
     read(world, recorder, options, beside).await;
@@ -166,7 +168,7 @@ async fn delete(owner: &mut Client, keys: &[String]) -> Result<(), &'static str>
     Ok(())
 }
 
-/// Begins a read, of which no bytes are fetched yet.
+/// Opens a read without fetching any content.
 async fn open(world: &World, key: &str) -> Result<Found, &'static str> {
     let Door { backend, life } = world.door(GATEWAY).ok_or("the gateway has died")?;
     let of = place(key);
@@ -174,7 +176,7 @@ async fn open(world: &World, key: &str) -> Result<Found, &'static str> {
     opening.await.ok().flatten().ok_or("an object could not be opened")
 }
 
-/// Reads to the end what was opened before, and judges what came.
+/// Finishes an open read, and checks its content.
 async fn read(world: &World, recorder: &Recorder, options: &Options, opened: Found) {
     let Some(Door { life, .. }) = world.door(GATEWAY) else { return };
     let reading = life.spawn(async move {
@@ -191,12 +193,13 @@ async fn read(world: &World, recorder: &Recorder, options: &Options, opened: Fou
         Ok(Ok(bytes)) if !is_written(recorder, &bytes) => {
             recorder.find("C5", "a read that took long got bytes of no write".to_owned());
         }
-        // it may fail now, or its gateway has died
+        // A fault explains the failure, or the gateway died.
         Ok(_) | Err(_) => {}
     }
 }
 
-/// The groups of what waits in the queue of a range, once it is so many extents. `None`: that takes too long.
+/// Waits until the length of a range's garbage queue satisfies a condition, and returns the groups
+/// of its extents. `None` on timeout.
 async fn waiting(
     world: &World,
     range: RangeId,
@@ -212,7 +215,7 @@ async fn waiting(
     ask(world, STEP_MAX, looking).await
 }
 
-/// Lets a slot of each of these groups begin to move, as the node does that leads the root; gives those that do.
+/// Starts a slot move in each group, as the root leader would. Returns the moves that started.
 async fn begin_moves(world: &World, groups: Vec<PgId>) -> Result<Vec<SlotMove>, &'static str> {
     let beginning = move |client: ashlar_client::Client| {
         let groups = groups.clone();
@@ -232,7 +235,7 @@ async fn begin_moves(world: &World, groups: Vec<PgId>) -> Result<Vec<SlotMove>, 
     ask(world, STEP_MAX, beginning).await.ok_or("no slot could begin to move")
 }
 
-/// A slot of a group that can go to another disk of its node: so nothing comes to lie closer together.
+/// A move of one slot to another disk of the same node, which preserves the fault tolerance.
 fn within_node(map: &ClusterMap, group: PgId) -> Option<SlotMove> {
     let group = map.groups.get(&group)?;
     let beside = |home: DiskId| {
@@ -246,7 +249,7 @@ fn within_node(map: &ClusterMap, group: PgId) -> Option<SlotMove> {
     Some(SlotMove { group: group.id, epoch: group.epoch, slot, to })
 }
 
-/// Waits until the map by which the gateway writes says this of every group that has such a step.
+/// Waits until `is_so` holds for the group of every move, in the gateway's map.
 async fn until(
     world: &World,
     steps: &[SlotMove],

@@ -1,13 +1,16 @@
-//! A move of replicas is given up in the moment in which they have moved: the new ones vote, and the directory names the old
-//! ones again. Then nobody hears anybody for some seconds (L1).
+//! `give-up-move`: cancels a replica move just after it has taken effect, then partitions all nodes
+//! for a few seconds (L1).
 //!
-//! A replica that others are to hold leaves when a leader says that it is needed no more. If it left because nobody answers, all
-//! new ones would be gone, and who is left could elect nobody without them.
+//! The new replicas then vote, but the directory lists the old ones. An unlisted replica may remove
+//! itself only when a leader confirms that it is not needed. If it did so merely because no node
+//! responds, all new replicas would disappear and the rest could not elect a leader.
 //!
-//! 1. All replicas of a range but one move at once: that one is no majority.
-//! 2. The move is given up when the new ones vote, and before the root hears of it.
-//! 3. One of the old ones is cut off. They vote again when all of them are back, and not before.
-//! 4. When the new ones have read the directory, all are cut off from each other, for longer than it takes to ask in vain.
+//! 1. All replicas of a range but one move at once. The remaining one is not a majority.
+//! 2. The move is cancelled after the new replicas have become voters, but before the root learns
+//!    that.
+//! 3. One old replica is isolated. The old ones become voters again only when all are reachable.
+//! 4. Once the new replicas have read the directory, all nodes are isolated for longer than their
+//!    search for a leader takes.
 
 use super::heir::ask;
 use super::{comes_true, cut_off, move_of_others};
@@ -22,17 +25,17 @@ use ashlar_host::Passage;
 use ashlar_types::{NodeId, RangeId, RangeReplicas, ReplicaMove, RootOp};
 use std::time::Duration;
 
-/// The cluster moves replicas by itself, too: so long until a range rests.
+/// Allows for the cluster's own replica moves to finish.
 const BEGIN_MAX: Duration = Duration::from_secs(15);
 const MOVED_MAX: Duration = Duration::from_secs(30);
-/// Within half a second the root hears that a move is done.
+/// The root learns of a completed move within half a second.
 const GIVEN_UP_MAX: Duration = Duration::from_secs(1);
 /// Each node reads the directory twice in that time.
 const READ_AFTER: Duration = Duration::from_secs(1);
-/// A replica that others are to hold asks when it has heard nobody for two seconds.
+/// An unlisted replica searches for a leader after two seconds without contact.
 const PARTED_MAX: Duration = Duration::from_secs(6);
 
-/// See the module.
+/// Runs the scenario.
 pub(crate) async fn give_up_move(world: &World, recorder: &Recorder) {
     let at = recorder.now_us();
     let strike = recorder.strike("give-up-move", "all replicas of a range but one".to_owned());
@@ -44,7 +47,7 @@ pub(crate) async fn give_up_move(world: &World, recorder: &Recorder) {
     }
 }
 
-/// What was given up; an error says why nobody was cut off from all others.
+/// Returns the cancelled move, or the reason why the partition was not reached.
 async fn give_up_and_part(world: &World) -> Result<ReplicaMove, &'static str> {
     let is_led_root =
         |(_, group): &Standing| group.range == RangeId::ROOT && group.leader.is_some();
@@ -73,13 +76,13 @@ async fn give_up_and_part(world: &World) -> Result<ReplicaMove, &'static str> {
             world.fabric().set_passage(*from, *to, Passage::Refused);
         }
     }
-    // it ends early where the new ones have left
+    // Ends early if the new replicas have removed themselves.
     comes_true(PARTED_MAX, || !is_voted_by(world, range, &voters)).await;
     Ok(step)
 }
 
-/// Lets all replicas of the bucket's range but one move to the nodes that have none of it. Who leads the root is not among those
-/// that go: one of them is to be cut off. Gives also who votes then.
+/// Starts moving all replicas but one of the bucket's range, and returns the move and the new
+/// voters. The root leader keeps its replica, because one of the others will be isolated.
 async fn begin(client: Client, root: Option<NodeId>) -> Option<(ReplicaMove, Vec<NodeId>)> {
     let directory = client.replicas_now().await.ok()?;
     let bucket = client.bucket(&bucket()).await.ok()??.row.bucket;
@@ -96,14 +99,15 @@ async fn begin(client: Client, root: Option<NodeId>) -> Option<(ReplicaMove, Vec
     Some((step, then))
 }
 
-/// Whether these nodes vote in a range, as replicas know that are as many as a majority of them.
+/// Whether enough replicas to form a majority of `voters` report exactly these voters.
 fn is_voted_by(world: &World, range: RangeId, voters: &[NodeId]) -> bool {
     let all = standings(world);
     let know = all.iter().filter(|(_, group)| group.range == range && group.voters == voters);
     2 * know.count() > voters.len()
 }
 
-/// The machine of a node: one that has joined has no such number as its machine.
+/// The machine that runs a node. The id of a node that joined later differs from its machine's
+/// number.
 fn machine_of(world: &World, id: NodeId) -> Option<usize> {
     let node = |machine: &Machine| machine.node().map(RunningNode::node);
     (0..world.count()).find(|&index| world.look(index, node).flatten() == Some(id))

@@ -1,16 +1,19 @@
-//! A range has ended and cannot leave the node that leads its heir, the neighbour that is to take its keys; and that node is
-//! killed (C6, R4, `docs/adr/0025`).
+//! `kill-heir`: during a merge, keeps the ended range's replica on the node that leads the *heir*,
+//! the neighbour that takes over its keys. That node is then killed (C6, R4, `docs/adr/0025`).
 //!
-//! Both ranges lie in the node's one map, and after a crash each is replayed into it by itself. So no entry that takes the keys
-//! may be in the node's log before the other range has left. Otherwise what that had written and deleted comes over what the
-//! keys have by then. Of three nodes two are enough for the entry, and mostly the third is done half a second later: here it
-//! takes as long as it takes.
+//! Both ranges share the node's key-value store, and each replays its log separately after a crash.
+//! The join entry must therefore not reach the node's log before the ended replica is removed, or
+//! the replay of old writes and deletes could overwrite newer data. Two of three nodes suffice to
+//! commit the entry, and the third is normally only half a second late. Here it is delayed much
+//! longer.
 //!
-//! 1. Some objects are written, and their keys become a range of their own.
-//! 2. The heir has a snapshot of behind that split. From an older one it would make the other range anew, without the objects.
-//! 3. The objects are deleted, and the range ends. On the heir's leader the directory of snapshots cannot be read, so that
-//!    the range cannot leave it.
-//! 4. If the heir takes the keys all the same, they get other objects. The leader is killed, and has to have them afterwards.
+//! 1. Some objects are written, and their keys are split into their own range.
+//! 2. The heir takes a snapshot after the split. From an older one it would recreate the other
+//!    range without the objects.
+//! 3. The objects are deleted and the range ends. The snapshot directory on the heir's leader is
+//!    made unreadable, so that the ended replica cannot be removed.
+//! 4. If the heir takes the keys anyway, new objects are written to them. The leader is killed, and
+//!    must still have these objects after its restart.
 
 use crate::client::{Client, Etags, bucket};
 use crate::invariants::{d7, standings};
@@ -28,29 +31,29 @@ use tokio::time::Instant;
 /// The number of the client that writes the keys.
 const OWNER: u64 = 70;
 const KEYS: usize = 3;
-/// All objects lie in the metadata: shards that wait for their deletion would keep the range from ending.
+/// Stored inline, because extents in the garbage queue would keep the range from ending.
 const SMALL_BYTES: usize = 100;
-/// The log grows by such ones until there is a snapshot.
+/// Objects of this size grow the log until a snapshot is taken.
 const LARGE_BYTES: usize = 8_000;
-/// In the path of the directory in which those lie, and in theirs.
+/// Matches the path of the snapshot directory and of the files in it.
 const SNAPSHOTS: &str = "/meta/snapshots";
-/// How long the cluster may take for a step. In its first seconds it splits nothing.
+/// The timeout of each step. A new cluster does not split in its first seconds.
 const STEP_MAX: Duration = Duration::from_secs(15);
-/// For so long the range cannot leave: twice what a merge takes.
+/// For how long the replica's removal is blocked: twice the duration of a merge.
 const HELD: Duration = Duration::from_secs(6);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// A range that is to end, and the one that it was a part of.
+/// A range that was split off, and its left neighbour.
 #[derive(Clone, Copy)]
 pub(super) struct Sides {
     pub(super) child: RangeId,
     pub(super) heir: RangeId,
 }
 
-/// See the module.
+/// Runs the scenario.
 pub(crate) async fn kill_heir(world: &World, recorder: &Recorder, options: &Options) {
     let at = recorder.now_us();
-    // behind the keys of all others, and of earlier strikes: nothing else may lie in the range
+    // Sorts after all other keys and earlier strikes, so that the new range holds nothing else.
     let name = format!("yielded-{at:012}");
     let strike = recorder.strike("kill-heir", name.clone());
     let mut owner = Client::new(OWNER, world, recorder, &Etags::default(), options.seed);
@@ -60,7 +63,7 @@ pub(crate) async fn kill_heir(world: &World, recorder: &Recorder, options: &Opti
     }
 }
 
-/// What came of it; an error says why nobody was killed.
+/// Returns a description of the outcome, or the reason why no node was killed.
 async fn end_and_kill(
     world: &World,
     recorder: &Recorder,
@@ -84,7 +87,7 @@ async fn end_and_kill(
     let is_early = is_merged(world, HELD, child).await;
     if is_early {
         let other = (leader + 1) % usize::from(options.gateways);
-        // that an entry is committed stands in the log with the next one: so the heir has two more
+        // The log records a commit with the next entry, so write two more to the heir.
         for key in keys.iter().map(String::as_str).chain([name, name]) {
             owner.put_of(other, key, SMALL_BYTES).await;
         }
@@ -94,7 +97,8 @@ async fn end_and_kill(
         return Err("the heir's leader was down, or somebody works on the machine");
     }
     world.start(leader).await;
-    // not in the end alone: the next start makes the map anew without the range that has ended, and is right
+    // Check now: a later restart rebuilds the store without the ended range, which hides the
+    // damage.
     d7::check_node(world, recorder, leader);
     is_merged(world, STEP_MAX, child).await;
     for gateway in 0..usize::from(options.gateways) {
@@ -106,7 +110,7 @@ async fn end_and_kill(
     Ok(format!("node-{} died {when} the heir had the keys", leader + 1))
 }
 
-/// Makes a range of these keys, in which there was something. `name` stays a key of the heir's.
+/// Steps 1 and 2, then deletes the objects. The key `name` stays in the heir.
 async fn empty_range(
     world: &World,
     owner: &mut Client,
@@ -135,7 +139,7 @@ async fn empty_range(
     Ok(sides)
 }
 
-/// Lets a range begin with a key; `None`: that takes too long.
+/// Splits a range before `key`. `None` on timeout.
 pub(super) async fn part(world: &World, key: &str) -> Option<Sides> {
     let beginning = |client: ashlar_client::Client| {
         let key = key.to_owned();
@@ -155,8 +159,8 @@ pub(super) async fn part(world: &World, key: &str) -> Option<Sides> {
     ask(world, STEP_MAX, looking).await
 }
 
-/// Whether the heir has one on each of its nodes. Until the other range has one of its own log, it names the entry that has made
-/// it.
+/// Whether every replica of the heir has a snapshot from after the split. The child's initial
+/// snapshot has the index of the split entry.
 fn has_snapshots_of_behind(world: &World, sides: Sides) -> bool {
     let all = standings(world);
     let newest = |range: RangeId| {
@@ -167,7 +171,7 @@ fn has_snapshots_of_behind(world: &World, sides: Sides) -> bool {
     parted.is_some() && newest(sides.heir).all(|snapshot| snapshot >= parted)
 }
 
-/// The machine on which a range is led.
+/// The index of the machine that leads a range.
 pub(super) fn leader_of(world: &World, range: RangeId) -> Option<usize> {
     let all = standings(world);
     let leads = all
@@ -176,7 +180,7 @@ pub(super) fn leader_of(world: &World, range: RangeId) -> Option<usize> {
     leads.map(|(node, _)| node - 1)
 }
 
-/// Whether the keys of a range that has ended are the heir's within a time.
+/// Waits until the ended range has left the directory. `false` on timeout.
 async fn is_merged(world: &World, patience: Duration, ended: RangeId) -> bool {
     let looking = move |client: ashlar_client::Client| async move {
         let ranges = client.ranges_now().await.ok()?;
@@ -185,7 +189,7 @@ async fn is_merged(world: &World, patience: Duration, ended: RangeId) -> bool {
     ask(world, patience, looking).await.is_some()
 }
 
-/// Asks through one node after the other, until there is an answer.
+/// Runs `question` on each node in turn until it returns a value or the timeout expires.
 pub(super) async fn ask<T, F>(
     world: &World,
     patience: Duration,

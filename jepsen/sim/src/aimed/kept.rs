@@ -1,7 +1,9 @@
-//! All shards of one machine rot, and among them are some of long objects that nobody overwrites: they have to be healed (D5).
+//! `rot-kept`: corrupts all shards of one machine, including those of large objects that are never
+//! overwritten and so must be repaired (D5).
 //!
-//! The shards of a short object are copies, and any of them will do for any other. Of a long one each is something else. What
-//! comes of it is judged in the end: by what the shards make of each other (D1), and by whether all are whole (L1).
+//! The shards of a small object are identical copies, but those of a large one differ, so a repair
+//! can produce the wrong one. The final checks verify that the shards are consistent with each
+//! other (D1) and that all are intact (L1).
 
 use super::rot_all;
 use crate::client::{Client, Etags};
@@ -15,14 +17,15 @@ use tokio::time::Instant;
 /// The number of the client that writes.
 const WRITER: u64 = 92;
 const OBJECTS: usize = 6;
-/// So long an object has data and parity.
+/// Large enough to have separate data and parity shards.
 const OBJECT_BYTES: usize = 200_000;
-/// The first pass of a scrub that ends may have begun before the rot; the second one has met all of it.
+/// The first scrub pass to finish may have begun before the corruption. The second covers all of
+/// it.
 const PASSES: u64 = 2;
 const HEALED_WITHIN: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// See the module. Always the machine of the other rot.
+/// Runs the scenario, on the same machine as the run's other corruption faults.
 pub(crate) async fn rot_kept(world: &World, recorder: &Recorder, dice: &Dice, options: &Options) {
     let index = options.sufferer();
     let strike = recorder.strike("rot-kept", format!("node-{}", index + 1));
@@ -51,7 +54,7 @@ pub(crate) async fn rot_kept(world: &World, recorder: &Recorder, dice: &Dice, op
     recorder.healed(strike, at, &format!("{rotten} segments have rotted"));
 }
 
-/// How often each disk of a machine was verified at least, and how many of its shards are known to be damaged.
+/// The fewest scrub passes of any of a machine's disks, and its number of known damaged shards.
 fn scrubbed(machine: &Machine) -> Option<(u64, u64)> {
     let stores = machine.node()?.data()?.stores();
     let progress = stores.values().map(|store| store.scrub_progress());

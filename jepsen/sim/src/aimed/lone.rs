@@ -1,8 +1,8 @@
-//! All disks but one fail to sync shards, and clients write all the same (D1).
+//! `lone-disk`: all disks but one fail to sync shards while clients write (D1).
 //!
-//! No write is safe then: k + 1 disks would have to have synced its shards. So whoever says that it is done has counted a shard
-//! that was refused, or that is not durable, or has taken too few for enough. Afterwards all machines lose their power, and have
-//! to have what was acknowledged before.
+//! No write may be acknowledged, because that needs k + 1 synced shards. An acknowledgement shows
+//! that a refused or unsynced shard was counted, or that too few were required. All machines then
+//! lose power, and must still have the earlier writes.
 
 use super::cut_all;
 use crate::client::{Client, Etags};
@@ -17,12 +17,13 @@ use std::path::PathBuf;
 
 /// The number of the client that writes.
 const WRITER: u64 = 98;
-/// Too many to lie in the metadata, and so few that shards are copies in small segments.
+/// Too large to be inline, and small enough to be stored as copies in small segments.
 const OBJECT_BYTES: usize = 20_000;
-/// So many objects come first: a disk that has to make a segment fails at that, and never comes to a shard.
+/// Objects written first to open segments. Otherwise a disk would fail before it writes any shard.
 const FIRST: usize = 8;
 
-/// See the module. Nothing else may strike meanwhile: a machine that began anew would have good disks.
+/// Runs the scenario. No other fault may overlap it, because a restart would repair a machine's
+/// disks.
 pub(crate) async fn spare_one_disk(
     world: &World,
     recorder: &Recorder,
@@ -60,7 +61,7 @@ pub(crate) async fn spare_one_disk(
     }
 }
 
-/// The data disks that are served, each with its directory and what may go wrong on its machine.
+/// The data disks in service, each with its machine's fault injector and its directory.
 fn served(world: &World) -> Vec<(FaultyDisk, PathBuf, DiskId)> {
     let of_machine = |machine: &Machine| {
         let faulty = machine.host.faulty()?;

@@ -1,9 +1,10 @@
-//! A machine loses its power, and its map the last batch (R4).
+//! `cut-map`: a power cut loses the last batch of a node's key-value store (R4).
 //!
-//! Maps are not synced on the way, so that a cut may take any number of their last batches. The log makes up for them, from the
-//! entry on that the map names as the last one. So that name comes and goes with the rows of its entry. With the rows and without
-//! the name, the entry is applied to what it has made itself. Mostly nothing comes of it, because a command that has a caller is
-//! known again, and nobody would ever see it: so the state is looked at before the replica hears of any entry.
+//! The store is not synced on each write, so a power cut can lose any number of recent batches. The
+//! log is replayed from the applied index in the store, which must therefore be written atomically
+//! with the entry's rows. Otherwise an entry could be applied twice. Deduplication of client
+//! commands usually hides that, so the state hash is compared before the replica receives any new
+//! entry.
 
 use super::{TICK, TICKS_MAX, cut_off, standing};
 use crate::invariants::standings;
@@ -15,9 +16,9 @@ use ashlar_host::{CutStyle, Disk as _, OpenMode};
 use ashlar_meta::GroupStatus;
 use std::io;
 
-/// See the module.
+/// Runs the scenario.
 pub(crate) async fn cut_map(world: &World, recorder: &Recorder, dice: &Dice, options: &Options) {
-    // the first machines hold the metadata
+    // The first machines hold the metadata.
     let node = 1 + dice.index(options.voters.into());
     let strike = recorder.strike("cut-map", format!("node-{node}"));
     let at = recorder.now_us();
@@ -47,7 +48,7 @@ pub(crate) async fn cut_map(world: &World, recorder: &Recorder, dice: &Dice, opt
     recorder.healed(strike, at, "its map lacks the last batch");
 }
 
-/// Waits until a node has applied one entry, and nothing else since; gives how its range stood before that.
+/// Waits until a node has applied exactly one entry, and returns that range's previous status.
 async fn before_the_last(world: &World, node: usize) -> Option<GroupStatus> {
     let groups = || -> Vec<GroupStatus> {
         let here = standings(world).into_iter().filter(|(other, _)| *other == node);
@@ -69,8 +70,8 @@ async fn before_the_last(world: &World, node: usize) -> Option<GroupStatus> {
     None
 }
 
-/// Whether a replica has applied one entry more, which has changed something, and has no other one: with that its log would say
-/// that this one is committed, and the next start would apply it again at once.
+/// Whether a replica has applied exactly one more entry, which changed its state and is last in its
+/// log. A later entry would record it as committed, and a restart would reapply it at once.
 fn is_one_further(was: &GroupStatus, is: &GroupStatus) -> bool {
     let (Some((entry, had)), Some((last, has))) = (was.state_hash, is.state_hash) else {
         return false;
@@ -78,7 +79,7 @@ fn is_one_further(was: &GroupStatus, is: &GroupStatus) -> bool {
     was.range == is.range && last == entry + 1 && had != has && is.last == Some(last)
 }
 
-/// Takes the last byte of the map's journal away: a batch that is not whole is none.
+/// Truncates the store's journal by one byte, so that recovery discards the last batch.
 fn shorten(machine: &Machine) -> io::Result<()> {
     let journal = machine.meta_dir().join("map/journal");
     let file = machine.host.disk().open(&journal, OpenMode::ReadWrite)?;

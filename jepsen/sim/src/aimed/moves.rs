@@ -1,14 +1,16 @@
-//! All that a disk has moves to another one at once, while clients write (D4, R12, `docs/adr/0012`).
+//! `move-slots`: moves all slots of a disk at once while clients write (D4, R12, `docs/adr/0012`).
 //!
-//! What is acknowledged while its slot moves has to be where the slot goes: either the copier meets it in the lists of the homes, or
-//! it comes too late and is refused there. A drain moves two slots at a time, of more than a hundred, and each within a moment: it
-//! hardly ever meets a write. Here every second one meets a move.
+//! A write that is acknowledged during a move must reach the destination: either the copier finds
+//! it in the source's listing, or the source refuses it as too late. A normal drain moves two of
+//! over a hundred slots at a time, and rarely overlaps a write. Here every second write meets a
+//! move.
 //!
-//! 1. Some uploads stand still in the middle: they know the groups as these were before.
-//! 2. The slots begin to move. The node to which they go hears of it at once, and the others as always: within half a second.
-//! 3. Clients write through all gateways, which hear of it, too.
-//! 4. When the slots have moved, the uploads go on.
-//! 5. What is named has to be at its homes.
+//! 1. Some uploads pause halfway, holding the old state of their groups.
+//! 2. The slots start to move. The destination node learns that at once, the others within half a
+//!    second.
+//! 3. Clients write through all gateways.
+//! 4. When the slots have moved, the uploads continue.
+//! 5. Every referenced shard must be on its assigned disk.
 
 use super::heir::ask;
 use super::{LOOK_EVERY, comes_true};
@@ -23,7 +25,7 @@ use futures::future::{join, join_all};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The number of the first client that stands still in the middle.
+/// The number of the first client that pauses its upload.
 const UPLOADER: u64 = 200;
 const UPLOADS: usize = 12;
 /// The number of the first client that writes meanwhile.
@@ -31,16 +33,16 @@ const WRITER: u64 = 220;
 const WRITERS: usize = 6;
 const WRITES: usize = 30;
 const WRITE_EVERY: Duration = Duration::from_millis(10);
-/// Such an object is sent to its homes when all of it is there, and only then do they judge its epoch.
+/// An object of this size is buffered, so the disks check its epoch only at the end of the upload.
 const SHORT_BYTES: usize = 20_000;
-/// And this one while it comes: they judge its epoch when it begins.
+/// An object of this size is streamed, so the disks check its epoch at the start.
 const LONG_BYTES: usize = 1_200_000;
-/// Uploads stand still for two seconds, with the last look, and no longer: behind 5 s the homes would break off what came under
-/// an old epoch.
+/// Limits each wait of the paused uploads to two seconds, including the last poll. After 5 s the
+/// disks would abort a write with an old epoch.
 const HALT_MAX: Duration = Duration::from_secs(2).saturating_sub(LOOK_EVERY);
 /// How long the cluster may take for a step.
 const STEP_MAX: Duration = Duration::from_secs(15);
-/// The same with the last look, where it is looked again and again.
+/// The same for a polled condition, allowing for the last poll.
 pub(super) const LOOK_MAX: Duration = STEP_MAX.saturating_sub(LOOK_EVERY);
 
 /// Slots that go from one disk to another.
@@ -51,7 +53,8 @@ pub(super) struct Way {
 }
 
 impl Way {
-    /// The one on which most can go between two disks of a zone. So they go to and fro, and no group lies closer together.
+    /// The largest set of slots that can move between two disks of one zone. Staying in the zone
+    /// preserves its fault tolerance, and lets the slots move back.
     fn longest(map: &ClusterMap) -> Option<Self> {
         let zone = |disk| map.node_of(disk).map(|node| &node.zone);
         let mut ways: BTreeMap<(DiskId, DiskId), Vec<(PgId, Slot)>> = BTreeMap::new();
@@ -68,7 +71,7 @@ impl Way {
         Some(Self { from, to, slots })
     }
 
-    /// Whether any of them still moves, by the newest map that a node has.
+    /// Whether any of the slots is still moving, in the newest map of any node.
     pub(super) fn is_under_way(&self, world: &World) -> bool {
         let Some(map) = world.newest_map() else { return false };
         let moves = |(group, slot): &(PgId, Slot)| {
@@ -78,7 +81,7 @@ impl Way {
     }
 }
 
-/// See the module.
+/// Runs the scenario.
 pub(crate) async fn move_slots(world: &World, recorder: &Recorder, options: &Options) {
     let strike = recorder.strike("move-slots", "all of a disk".to_owned());
     let (at, halt) = (recorder.now_us(), Halt::default());
@@ -111,7 +114,7 @@ async fn upload(world: &World, recorder: &Recorder, options: &Options, number: u
     client.put_in_halves(gateway, &format!("halted-{number:02}"), length, halt).await;
 }
 
-/// Some clients write short objects, one after the other: most groups of such have one afterwards.
+/// Writes enough small objects to reach most of the groups for small objects.
 pub(super) async fn write_many(world: &World, recorder: &Recorder, options: &Options) {
     let writers = (0..WRITERS).map(|number| async move {
         let client = WRITER + number as u64;
@@ -125,7 +128,7 @@ pub(super) async fn write_many(world: &World, recorder: &Recorder, options: &Opt
     join_all(writers).await;
 }
 
-/// Lets all slots of the longest way begin to move at the same moment. The node to which they go hears of it at once.
+/// Starts all moves of [`Way::longest`] at once, and has the destination node fetch the new map.
 pub(super) async fn begin(world: &World) -> Option<Way> {
     let (before, way) = ask(world, STEP_MAX, place).await?;
     if let Some((client, process)) = node_of(world, way.to) {
@@ -135,7 +138,7 @@ pub(super) async fn begin(world: &World) -> Option<Way> {
     Some(way)
 }
 
-/// By one entry of the root; gives the epoch of the map before it.
+/// Starts the moves with one root entry. Also returns the previous map epoch.
 async fn place(client: ashlar_client::Client) -> Option<(Epoch, Way)> {
     let map = client.map_now().await.ok()?;
     let way = Way::longest(&map)?;

@@ -1,14 +1,18 @@
-//! A range is to split while two of its three replicas change places (L1, `docs/adr/0020`, `docs/adr/0021`).
+//! `split-moving`: splits a range while two of its three replicas move (L1, `docs/adr/0020`,
+//! `docs/adr/0021`).
 //!
-//! The right side begins with the members that the range has at that entry. In the middle of a change it would need a majority
-//! of the old ones, too. Those who go may never hear that the split is committed, and then never have the right side: nobody
-//! could lead it, ever. So the entry comes to nothing there, and is made again when the change is done.
+//! The new range inherits the membership at the split entry. During a membership change it would
+//! also need a majority of the old voters. The departing ones may never learn that the split is
+//! committed, so the new range could never elect a leader. A split entry must therefore have no
+//! effect during a change, and is proposed again afterwards.
 //!
-//! 1. Some keys become a range of their own. Nobody else writes there: a command is at once the next entry.
-//! 2. Two of its replicas are to move. When those that come have caught up, the leader changes the members, within 250 ms.
-//! 3. Just before, the right side is prepared. Then messages take long, and so does the change: who goes is not told what was
-//!    committed behind its first half.
-//! 4. In its middle the leader is asked to split the range, as its own duty asks it.
+//! 1. Some keys are split into their own range. It has no other writers, so a command is logged at
+//!    once.
+//! 2. Two of its replicas start to move. The leader changes the membership within 250 ms after the
+//!    new ones have caught up.
+//! 3. Just before that, the split is prepared. The network is then slowed, so the change takes long
+//!    and the departing voters miss the commits after its first half.
+//! 4. The split is proposed in the middle of the change, as the leader's own worker would.
 
 use super::heir::{ask, part};
 use super::move_of_others;
@@ -31,22 +35,23 @@ use tokio::time::Instant;
 /// The number of the client that writes the keys.
 const OWNER: u64 = 75;
 const SMALL_BYTES: usize = 100;
-/// So many nodes have a replica while two of three move; in the middle of the change all of them vote.
+/// The number of replicas while two of three move. All of them vote during the change.
 const HOLDERS: usize = 5;
-/// How long the cluster may take for a step. In its first seconds it splits nothing.
+/// The timeout of each step. A new cluster does not split in its first seconds.
 const STEP_MAX: Duration = Duration::from_secs(15);
-/// How long the change may wait for its turn.
+/// How long to wait for the membership change to start.
 const CHANGE_MAX: Duration = Duration::from_secs(1);
-/// Each half of the change takes two messages, one after the other. Heartbeats are in time still.
+/// The latency during the change, each half of which takes a round trip. Heartbeats stay on time.
 const SLOW: Duration = Duration::from_millis(50);
-/// What follows sooner may be committed together with the first half, and then all are told.
+/// An earlier split could be committed with the first half of the change, and all voters would see
+/// it.
 const BEHIND: Duration = Duration::from_millis(10);
 const TICK: Duration = Duration::from_millis(1);
 
-/// See the module.
+/// Runs the scenario.
 pub(crate) async fn split_moving(world: &World, recorder: &Recorder, options: &Options) {
     let at = recorder.now_us();
-    // behind the keys of all others, and of earlier strikes: nobody else writes in the range
+    // Sorts after all other keys and earlier strikes, so that the new range has no other writers.
     let name = format!("moving-{at:012}");
     let strike = recorder.strike("split-moving", name.clone());
     let mut owner = Client::new(OWNER, world, recorder, &Etags::default(), options.seed);
@@ -61,7 +66,7 @@ pub(crate) async fn split_moving(world: &World, recorder: &Recorder, options: &O
     }
 }
 
-/// What became of the split; an error says why nobody was asked for one in the middle of the change.
+/// Returns the outcome of the split, or the reason why it was not proposed during the change.
 async fn split_between(
     world: &World,
     options: &Options,
@@ -93,7 +98,7 @@ async fn split_between(
     execute(world, range, splitting).await.ok_or("the leader has not answered")
 }
 
-/// Two of a range's three replicas begin to move, to the two nodes that have none. Gives how the range is to split meanwhile.
+/// Starts moving two of the three replicas to the two free nodes, and returns the split to propose.
 async fn begin_move(client: ashlar_client::Client, range: RangeId, key: String) -> Option<SplitAt> {
     let Ok(RootOutcome::Range(child)) = client.root(RootOp::ReserveRange).await else {
         return None;
@@ -107,7 +112,7 @@ async fn begin_move(client: ashlar_client::Client, range: RangeId, key: String) 
     Some(SplitAt { child, at: KeyPoint::new(held.interval.start.bucket, key) })
 }
 
-/// Whether the replicas of a range, as their nodes say, are so within a time.
+/// Waits until the statuses of a range's replicas satisfy `are_so`. `false` on timeout.
 async fn until(
     world: &World,
     range: RangeId,
@@ -131,14 +136,14 @@ fn have_caught_up(held: &[GroupStatus]) -> bool {
     held.len() == HOLDERS && held.iter().all(has_all)
 }
 
-/// As whoever has the newest entry says: those who go do not hear of the end.
+/// Uses the replica with the longest log, because departing voters never see the change end.
 fn are_changing(held: &[GroupStatus]) -> bool {
     let newest = held.iter().max_by_key(|group| group.last);
     newest.is_some_and(|group| group.voters.len() == HOLDERS)
 }
 
-/// What the leader of a range makes of the last of these commands. They come from its own process, as those of its duties do,
-/// and go into one entry.
+/// Proposes commands in one entry, from the leader's own process as its workers do. Returns the
+/// outcome of the last one.
 async fn execute(world: &World, range: RangeId, ops: Vec<RangeOp>) -> Option<Outcome> {
     let (meta, life) = leader_of(world, range)?;
     let epoch = meta.descriptor(range)?.epoch;
@@ -150,7 +155,8 @@ async fn execute(world: &World, range: RangeId, ops: Vec<RangeOp>) -> Option<Out
     last.ok().map(|reply| reply.outcome)
 }
 
-/// The metadata role of whoever leads a range, and its process. Nodes that have joined are not numbered as their machines are.
+/// The metadata role and process of a range's leader. It does not assume that node ids match
+/// machines.
 fn leader_of(world: &World, range: RangeId) -> Option<(Arc<MetaNode>, Life)> {
     let leads = |machine: &Machine| {
         let (node, life) = machine.node().zip(machine.life())?;

@@ -1,11 +1,13 @@
-//! What has left a disk comes back to it just when the disk drops what it still has of that (D4, `docs/adr/0012`).
+//! `return-slots`: moves slots back to a disk just when it is due to drop their old shards (D4,
+//! `docs/adr/0012`).
 //!
-//! A disk keeps what has left it for ten seconds. A slot that comes back sooner finds nearly all of itself there, and only the rest
-//! is copied. So from when that was counted until the disk hears that it is the slot's home again, it must not drop anything: some
-//! milliseconds, in which a drawn drain hardly ever ends the ten seconds.
+//! A disk keeps a departed slot's shards for ten seconds. If the slot returns sooner, only the
+//! difference is copied. The disk must therefore drop nothing between that comparison and learning
+//! that it owns the slot again. This window lasts milliseconds, so random drains hardly ever hit
+//! it.
 //!
-//! Here many slots have left, and come back one after the other around that time. The network is slow then, so that each of them
-//! is in danger for a third of a second, and at any moment some are.
+//! Here many slots return one after another around the end of the ten seconds. A slow network
+//! widens each window to a third of a second, so some slot is always exposed.
 
 use super::comes_true;
 use super::moves::{LOOK_MAX, Way, begin, node_of, write_many};
@@ -18,14 +20,14 @@ use ashlar_types::{PgId, RootOp, Slot, SlotMove};
 use futures::future::join_all;
 use std::time::Duration;
 
-/// The first slot begins to come back so long after all have left. It takes a second until what it has is counted.
+/// The delay before the first slot returns. Its shards are compared about a second later.
 const AWAY_FOR: Duration = Duration::from_secs(8);
-/// And the last one so much later: a disk looks once a second whether the ten are over.
+/// The returns are spread over this time, because a disk checks its deadlines once a second.
 const RETURN_WITHIN: Duration = Duration::from_secs(3);
-/// One way.
+/// The one-way network latency during the returns.
 const LATENCY: Duration = Duration::from_millis(50);
 
-/// See the module.
+/// Runs the scenario.
 pub(crate) async fn return_slots(world: &World, recorder: &Recorder, options: &Options) {
     let strike = recorder.strike("return-slots", "all of a disk".to_owned());
     let at = recorder.now_us();
@@ -58,7 +60,8 @@ pub(crate) async fn return_slots(world: &World, recorder: &Recorder, options: &O
     }
 }
 
-/// Whether a slot begins to. The cluster may have brought it back by itself.
+/// Starts the return of one slot. `false` if that fails, for example because it has already
+/// returned.
 async fn come_back(world: &World, back: &Way, (group, slot): (PgId, Slot)) -> bool {
     let Some((node, process)) = node_of(world, back.to) else { return false };
     let map = node.map();
@@ -66,7 +69,7 @@ async fn come_back(world: &World, back: &Way, (group, slot): (PgId, Slot)) -> bo
     let step = SlotMove { group, epoch: known.epoch, slot, to: back.to };
     let beginning = async move {
         let has_begun = node.root(RootOp::BeginMove(step)).await.is_ok();
-        // it is the one that copies
+        // This node does the copying, so it needs the new map.
         node.want_map();
         has_begun
     };

@@ -1,8 +1,9 @@
-//! The logs of all voters end in half a batch, one after another (L1).
+//! `tear-tails`: tears the last log batch of every voter, one after another (L1).
 //!
-//! That batch may have held a vote. So a node that finds a torn tail gives none until a leader has caught it up, or until nobody
-//! has led for some seconds. If it never gave one again, the others would do without it for a while; and when most are such,
-//! whoever leads a range is the last one who ever does.
+//! The torn batch may have held a vote. A node that finds one therefore does not vote until a
+//! leader has caught it up, or the range has been leaderless for a few seconds. A node that never
+//! resumed voting would go unnoticed at first, but once most were affected no new leader could be
+//! elected.
 
 use super::{comes_true, cut_off};
 use crate::invariants::standings;
@@ -14,16 +15,16 @@ use ashlar::node::RunningNode;
 use ashlar_host::{Fault, Operation, Trouble};
 use std::time::Duration;
 
-/// In the path of each file of the metadata's log.
+/// Matches the path of every metadata log file.
 const LOG: &str = "/meta/wal/";
-/// Of a short batch all that counts may lie in the first half: then nothing is torn.
+/// A short batch may fit into the half that is written, so that nothing is torn.
 const TRIES: usize = 8;
-/// How long a log may have nothing to write.
+/// How long to wait for the log's next write.
 const WRITE_MAX: Duration = Duration::from_secs(5);
 /// Longer than a node waits for a leader that catches it up.
 const MENDED_MAX: Duration = Duration::from_secs(8);
 
-/// See the module.
+/// Runs the scenario.
 pub(crate) async fn tear_tails(world: &World, recorder: &Recorder, options: &Options) {
     let voters = usize::from(options.voters);
     let strike = recorder.strike("tear-tails", format!("{voters} voters"));
@@ -35,7 +36,7 @@ pub(crate) async fn tear_tails(world: &World, recorder: &Recorder, options: &Opt
                 break;
             }
         }
-        // where it does not come true, the next one is torn all the same
+        // Continue with the next voter even after a timeout.
         comes_true(MENDED_MAX, || !lacks_votes(world, index)).await;
     }
     match torn {
@@ -44,8 +45,8 @@ pub(crate) async fn tear_tails(world: &World, recorder: &Recorder, options: &Opt
     }
 }
 
-/// The next batch of a node's log is written half, which ends the node. Whether it finds a torn tail when it is back, before it
-/// hears of others.
+/// Makes the node's next log write stop halfway, which is fatal to it. Restarts it in isolation,
+/// and returns whether it found a torn tail.
 async fn tear(world: &World, index: usize) -> bool {
     let running = |machine: &Machine| machine.node().and_then(|_| machine.host.faulty());
     let Some(disk) = world.look(index, running).flatten() else { return false };

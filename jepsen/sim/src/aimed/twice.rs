@@ -1,7 +1,7 @@
-//! All machines lose their power, and once more as soon as something was written behind that (D1).
+//! `cut-twice`: cuts the power of all machines, and again right after the first new write (D1).
 //!
-//! What comes first in a new life lies in files that were just made, whose names have to be on stable storage as well. A moment
-//! later some other file comes or goes in the same directory, and the sync for that makes up for one that was left out.
+//! The first write after a restart goes to new files, whose directory entries must also be durable.
+//! A missing directory sync is normally hidden moments later by the sync for another file.
 
 use super::cut_all;
 use crate::client::{Client, Etags};
@@ -13,13 +13,13 @@ use tokio::time::Instant;
 
 /// The number of the client that writes.
 const WRITER: u64 = 91;
-/// Too many to lie in the metadata.
+/// Too large to be inline.
 const OBJECT_BYTES: usize = 20_000;
 /// How long the cluster may take to serve again.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(20);
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 
-/// See the module. What is gone then is found in the end: nobody else writes that key.
+/// Runs the scenario. No other client writes the key, so the final check detects its loss.
 pub(crate) async fn cut_twice(world: &World, recorder: &Recorder, options: &Options) {
     let at = recorder.now_us();
     let key = format!("newborn-{at:012}");

@@ -8,9 +8,10 @@ use ashlar_types::{BucketName, Description, ObjectKey, WriteCondition};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Names that they race for.
+/// The number of bucket names that the clients share.
 const NAMES: u64 = 2;
-/// Objects of one client that may have been written: others do not know their keys.
+/// The objects that this client may have written, as bucket and object number. Keys are private to
+/// it.
 type Objects = Vec<(u64, u64)>;
 
 impl Client {
@@ -85,7 +86,7 @@ impl Client {
         .await
     }
 
-    /// Removes one of its objects, and forgets it when that is done.
+    /// Deletes one of this client's objects, and forgets it once it is known to be gone.
     async fn clear(&self, gateway: usize, objects: &mut Objects) -> End {
         if objects.is_empty() {
             return self.look(gateway, 0).await;
@@ -103,7 +104,7 @@ impl Client {
         end
     }
 
-    /// Does a step, and records it.
+    /// Runs one bucket operation, and records it in the history.
     async fn step<W, F>(&self, gateway: usize, name: u64, step: BucketStep, work: W) -> End
     where
         W: FnOnce(Arc<dyn Backend>) -> F,
@@ -130,7 +131,7 @@ impl Client {
             (Failure::NoSuchBucket, _) => End::failed(Why::Missing),
             (Failure::BucketExists, BucketStep::Make)
             | (Failure::BucketNotEmpty, BucketStep::Remove) => End::failed(Why::Condition),
-            // others are just deleting it, or have taken that back
+            // Another client is deleting the bucket, or its deletion was rolled back.
             (Failure::BucketBusy | Failure::BucketExists, _) => End::failed(Why::Unavailable),
             (other, BucketStep::Look) => self.end_of_read(other),
             (other, _) => self.end_of(other),

@@ -1,4 +1,4 @@
-//! Uploads whose clients stand still in the middle, and go on together.
+//! Uploads that pause halfway at a shared barrier, so that a fault can be timed between the halves.
 
 use super::{Client, place};
 use crate::content::content_of;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::watch;
 
-/// Where they stand still. A clone is the same place.
+/// The barrier. Clones share its state.
 #[derive(Clone, Default)]
 pub(crate) struct Halt {
     reached: Arc<AtomicUsize>,
@@ -19,25 +19,25 @@ pub(crate) struct Halt {
 }
 
 impl Halt {
-    /// How many have come there: their gateways have taken the first half.
+    /// The number of uploads whose gateways have consumed the first half.
     pub(crate) fn reached(&self) -> usize {
         self.reached.load(Ordering::Relaxed)
     }
 
-    /// All go on, and nobody stands still there any more.
+    /// Releases all current and future uploads.
     pub(crate) fn end(&self) {
         self.is_over.send_replace(true);
     }
 
     async fn stand(self) {
         self.reached.fetch_add(1, Ordering::Relaxed);
-        // it cannot fail: this is a sender itself
+        // Cannot fail, because `self` holds a sender.
         drop(self.is_over.subscribe().wait_for(|is_over| *is_over).await);
     }
 }
 
 impl Client {
-    /// Writes the next value, of so many bytes. The second half comes when the halt is over.
+    /// Writes the next value, and holds back its second half until `halt` is released.
     pub(crate) async fn put_in_halves(
         &self,
         gateway: usize,

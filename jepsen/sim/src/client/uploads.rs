@@ -1,7 +1,8 @@
-//! Objects in parts: each appears whole or not at all, and whoever completes it again is told the same (C10).
+//! The multipart workload. An object must appear whole or not at all, and repeating a completion
+//! must give the same result (C10).
 //!
-//! What the protocol's side does of a completion is done here: it reads the parts, and hands them to the backend as it saw
-//! them; if they have changed by then, it reads them again.
+//! The client bypasses the S3 layer, so it does that layer's part of a completion: it lists the
+//! parts and passes them to the backend, and lists them again if they have changed meanwhile.
 
 use super::{Client, End, Reply, body, place};
 use crate::content::content_of;
@@ -15,11 +16,11 @@ use bytes::Bytes;
 use md5::{Digest as _, Md5};
 use std::sync::Arc;
 
-/// How often a step is tried whose outcome is not known, or that nobody could do.
+/// The attempts for a step whose outcome is unknown or whose gateway is unavailable.
 const TRIES_MAX: usize = 4;
-/// More than an upload of these clients ever has.
+/// More parts than any upload of these clients has.
 const PARTS_MAX: u32 = 100;
-/// What is said of a completion that finds too few parts.
+/// The error of a completion that finds too few parts.
 const PART_IS_GONE: &str = "a part that was acknowledged is not there";
 
 /// An open upload.
@@ -27,7 +28,7 @@ const PART_IS_GONE: &str = "a part that was acknowledged is not there";
 struct Open {
     key: String,
     id: UploadId,
-    /// Of the object to be; it names the upload, too.
+    /// The value of the resulting object. It also identifies the upload in the history.
     value: u64,
     parts: u32,
     bytes: u64,
@@ -72,7 +73,7 @@ impl Client {
         let operation = self.recorder.invoke(self.number, number, &action);
         let place = place(key);
         let record = UploadRecord {
-            // both are given where the upload is stored
+            // The range assigns this and `created_ms`.
             generation: Generation(0),
             created_ms: 0,
             description: Description::default(),
@@ -130,7 +131,8 @@ impl Client {
         self.recorder.end(operation, self.number, number, action, self.end_of_step(&reply));
     }
 
-    /// Twice at once through two gateways, or one after the other; later once more, when others may have written over it.
+    /// Completes an upload with retries, sometimes concurrently through two gateways. Sometimes
+    /// repeats the completion later, when the key may have been overwritten.
     async fn complete_often(&self, options: &Options, open: &Open) {
         let (one, other) = (self.gateway(options), self.gateway(options));
         if self.dice.percent(40) {
@@ -148,7 +150,7 @@ impl Client {
         }
     }
 
-    /// `hand`: a client that does two things at once is two to the history.
+    /// `hand` distinguishes concurrent requests, which the history must see as different clients.
     async fn complete(&self, gateway: usize, open: &Open, hand: u64) -> End {
         let Open { key, id, value, parts, bytes } = open.clone();
         let action = |answer| Action::Complete {
@@ -178,18 +180,18 @@ impl Client {
         end
     }
 
-    /// What a step of an upload came to: that there is no such upload is an answer.
+    /// Classifies the reply to a step. `NoSuchUpload` is an expected, definite failure.
     fn end_of_step<T>(&self, reply: &Reply<T>) -> End {
         match reply {
             Reply::Answer(Err(Failure::NoSuchUpload)) => End::failed(Why::Missing),
-            // the parts changed with every look
+            // The parts changed during every attempt.
             Reply::Answer(Err(Failure::Changed)) => End::failed(Why::Unavailable),
             other => self.end_of_write(other),
         }
     }
 }
 
-/// Completes an upload, or finds that it was completed; gives the object's tag.
+/// Completes an upload, or finds it already completed. Returns the object's ETag.
 pub(crate) async fn completed(
     backend: Arc<dyn Backend>,
     place: &Place,

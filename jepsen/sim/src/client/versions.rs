@@ -1,4 +1,7 @@
-//! Versions by their ids, under keys of their own: a key of which versions are deleted by id is no register any more (C9).
+//! The versioning workload: writes, lists, reads and deletes versions by id (C9).
+//!
+//! It uses its own keys, because a key whose versions are deleted by id no longer acts as a
+//! register.
 
 use super::{Client, End, Reply, bucket, place};
 use crate::content::content_of;
@@ -10,12 +13,12 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use md5::{Digest as _, Md5};
 
-/// Keys with versions that are named.
+/// The number of keys that the workload uses.
 const KEYS: u64 = 2;
-/// Longer lists are not judged: a page is no snapshot.
+/// A longer listing is not checked, because several pages are not one consistent snapshot.
 const PAGE_VERSIONS: u32 = 1_000;
 
-/// A version that this client has heard of.
+/// The key and id of a version that this client has seen.
 type Known = (String, VersionName);
 
 impl Client {
@@ -36,7 +39,7 @@ impl Client {
         }
     }
 
-    /// Lists the versions of each key. `true`: all lists came.
+    /// Lists the versions of each key, and returns whether all listings succeeded.
     pub(super) async fn audit_versions(&self, gateway: usize) -> bool {
         for key in 0..KEYS {
             if self.versions(gateway, &format!("version-{key}")).await.is_none() {
@@ -49,7 +52,7 @@ impl Client {
     async fn put_version(&self, gateway: usize, key: &str) -> Option<Known> {
         let length = usize::try_from(self.dice.between(8, 12_000)).unwrap_or(8);
         let value = self.recorder.new_value(length);
-        // a list names versions by their tags, also those of which no answer came
+        // Listings identify values by ETag, even for writes that got no reply.
         let md5 = Md5::digest(content_of(value, length)).into();
         self.etags.learn(value, Etag { md5, parts: 0 });
         let action = |version| {
@@ -139,7 +142,7 @@ impl Client {
         self.recorder.end(operation, self.number, number, action(value), end);
     }
 
-    /// Lists the versions of a key; `None`: no list came.
+    /// Lists the versions of a key. `None` if that fails or needs more than one page.
     async fn versions(&self, gateway: usize, key: &str) -> Option<Vec<Known>> {
         let action = |versions| Action::Versions { key: key.to_owned(), versions };
         let number = Self::gateway_number(gateway);
@@ -184,7 +187,7 @@ impl Client {
         Some((version, Version { id: version.to_string(), value, latest }))
     }
 
-    /// How a read ended that has shown nothing.
+    /// Classifies a read that returned no data.
     fn end_of_look<T>(&self, reply: &Reply<T>) -> End {
         match reply {
             Reply::Answer(Err(failure)) => self.end_of_read(failure),

@@ -1,7 +1,9 @@
-//! L1 (`docs/internals/invariants.md`): when faults end, each slot that is on its way arrives within 60 s, or its move is given up. One that stands
-//! still for ever loses nothing, so no audit sees it; but its group moves no other slot, and its disk is never emptied.
+//! L1 (`docs/internals/invariants.md`): every slot move that is running when the faults end
+//! finishes or is cancelled within 60 s.
 //!
-//! Moves that begin meanwhile are not waited for: evening out all disks takes as long as its pace says.
+//! A stuck move loses no data, so no audit detects it, but it blocks other moves in its group and
+//! the drain of its disk. Moves that start later are not awaited, since a rebalance can take much
+//! longer.
 
 use crate::record::Recorder;
 use crate::world::World;
@@ -12,7 +14,7 @@ use tokio::time::Instant;
 const ARRIVES_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Waits until the map has none of the moves that it has now.
+/// Waits until all current moves have left the map.
 pub(crate) async fn check(world: &World, recorder: &Recorder) {
     let (began, mut left) = (Instant::now(), moving(world));
     while !left.is_empty() {
@@ -25,7 +27,7 @@ pub(crate) async fn check(world: &World, recorder: &Recorder) {
     }
 }
 
-/// By the map of the first node that runs.
+/// The groups with a moving slot, in the map of the first running node.
 fn moving(world: &World) -> Vec<PlacementGroup> {
     let map = (0..world.count()).find_map(|index| world.client(index)).map(|client| client.map());
     let groups = map.iter().flat_map(|map| map.groups.values());
