@@ -5,7 +5,7 @@
 
 use crate::copysets;
 use crate::exchange::held_by_each;
-use crate::replicas::{Plan, ReplicaStep, Way};
+use crate::replicas::{Plan, ReplicaStep, Swap};
 use crate::writes::Writes;
 use ashlar_types::{NodeId, RangeId, RangeReplicas};
 use std::cmp::Reverse;
@@ -48,24 +48,24 @@ impl Balancer<'_> {
     fn spread_zones(&mut self, ranges: &[RangeReplicas]) -> bool {
         let mut is_needed = false;
         for one in ranges.iter().filter(|one| one.moving.is_none()) {
-            let ways: Vec<Way<'_>> = one
+            let swaps: Vec<Swap<'_>> = one
                 .range
                 .voters
                 .iter()
                 .filter_map(|&from| self.to_emptier_zone(one, from))
                 .collect();
-            is_needed |= !ways.is_empty();
-            let may_begin = |way: &Way<'_>| {
-                self.may_move(one) && self.is_idle(way.from) && self.is_idle(way.to)
+            is_needed |= !swaps.is_empty();
+            let may_begin = |swap: &Swap<'_>| {
+                self.may_move(one) && self.is_idle(swap.from) && self.is_idle(swap.to)
             };
-            if let Some(way) = ways.into_iter().find(may_begin) {
-                self.begin(way);
+            if let Some(swap) = swaps.into_iter().find(may_begin) {
+                self.begin(swap);
             }
         }
         is_needed
     }
 
-    fn to_emptier_zone<'r>(&self, one: &'r RangeReplicas, from: NodeId) -> Option<Way<'r>> {
+    fn to_emptier_zone<'r>(&self, one: &'r RangeReplicas, from: NodeId) -> Option<Swap<'r>> {
         let neighbours = self.neighbours(one, from, from);
         if neighbours == 0 {
             return None;
@@ -74,10 +74,10 @@ impl Balancer<'_> {
             self.zones.iter().filter(|zone| self.neighbours(one, from, zone[0]) < neighbours);
         let targets = zones.flatten().copied().filter(|to| !one.range.voters.contains(to));
         let cost = |&to: &NodeId| {
-            let is_allowed = self.plan.peers.allow(&Way { one, from, to }.voters());
+            let is_allowed = self.plan.peers.allow(&Swap { one, from, to }.voters());
             (self.neighbours(one, from, to), !is_allowed, self.plan.held(to), to)
         };
-        Some(Way { one, from, to: targets.min_by_key(cost)? })
+        Some(Swap { one, from, to: targets.min_by_key(cost)? })
     }
 
     /// The fullest nodes choose first. Each gives the range that best evens out the write load too, so that no exchange has
@@ -89,13 +89,13 @@ impl Balancer<'_> {
             let candidates = held
                 .into_iter()
                 .filter(|one| self.is_idle(from) && self.plan.has_capacity(&one.range.voters));
-            let cost = |way: &Way<'_>| {
-                let evened = writes.evened(writes.of_range(way.one.range.id), from, way.to);
-                (self.plan.held(way.to), Reverse(evened), !self.may_move(way.one))
+            let cost = |swap: &Swap<'_>| {
+                let evened = writes.evened(writes.of_range(swap.one.range.id), from, swap.to);
+                (self.plan.held(swap.to), Reverse(evened), !self.may_move(swap.one))
             };
             let best = candidates.flat_map(|one| self.to_emptier_nodes(one, from)).min_by_key(cost);
-            if let Some(way) = best.filter(|way| self.may_move(way.one)) {
-                self.begin(way);
+            if let Some(swap) = best.filter(|swap| self.may_move(swap.one)) {
+                self.begin(swap);
             }
         }
     }
@@ -105,7 +105,7 @@ impl Balancer<'_> {
         &self,
         one: &'r RangeReplicas,
         from: NodeId,
-    ) -> impl Iterator<Item = Way<'r>> {
+    ) -> impl Iterator<Item = Swap<'r>> {
         let is_emptier = move |to: &NodeId| self.plan.held(*to) + 2 <= self.plan.held(from);
         let zones = self.zones.iter().take_while(move |zone| is_emptier(&zone[0]));
         let zones = zones.filter(move |zone| {
@@ -114,7 +114,7 @@ impl Balancer<'_> {
         zones.filter_map(move |zone| {
             let mut targets = zone.iter().copied().take_while(is_emptier);
             let to = targets.find(|to| self.is_idle(*to) && !one.range.voters.contains(to))?;
-            Some(Way { one, from, to })
+            Some(Swap { one, from, to })
         })
     }
 
@@ -138,8 +138,8 @@ impl Balancer<'_> {
             && self.plan.has_capacity(&one.range.voters)
     }
 
-    fn begin(&mut self, way: Way<'_>) {
-        let range = &way.one.range;
-        self.steps.insert(range.id, self.plan.begin(&range.voters, way.change()));
+    fn begin(&mut self, swap: Swap<'_>) {
+        let range = &swap.one.range;
+        self.steps.insert(range.id, self.plan.begin(&range.voters, swap.change()));
     }
 }

@@ -15,11 +15,11 @@ use std::sync::Arc;
 pub type PerMille = u16;
 
 /// A group whose disks all have at least this much free space accepts every extent.
-const ROOMY: PerMille = 500;
+const AMPLE_FREE_PER_MILLE: PerMille = 500;
 /// How many groups are searched for one without slow disks. With groups of six on seven nodes, one
 /// group in seven avoids a given node, and the search misses it once in 20,000 times. Searching
 /// further would concentrate all load on a few groups when such groups are much rarer.
-const AROUND_MAX: usize = 64;
+const SEARCHED_GROUPS_MAX: usize = 64;
 
 /// The open groups of a cluster map, with one hash ring per profile.
 pub struct Chooser(BTreeMap<Profile, OpenGroups>);
@@ -115,11 +115,11 @@ impl Chooser {
         let mut second: Option<(usize, PerMille, &PlacementGroup)> = None;
         for group in self.preference(extent, profile) {
             let lives: Vec<DiskId> = written(group).filter(&mut live).collect();
-            let (count, room) = (lives.len(), lives.into_iter().map(free).min().unwrap_or(0));
-            if room == 0 || count < usize::from(profile.acks_min()) {
+            let (count, free_space) = (lives.len(), lives.into_iter().map(free).min().unwrap_or(0));
+            if free_space == 0 || count < usize::from(profile.acks_min()) {
                 continue;
             }
-            let is_its_turn = takes(extent, group, room);
+            let is_its_turn = takes(extent, group, free_space);
             // No group has more live disks. Knowing that in advance avoids walking the whole ring
             // for each extent.
             if count == most && is_its_turn {
@@ -127,9 +127,9 @@ impl Chooser {
             }
             // If every group has an offline disk, the groups must still share the load. Otherwise
             // the group with the most free space would get every extent.
-            let room = if is_its_turn { PerMille::MAX } else { room };
-            if second.is_none_or(|(most, roomiest, _)| (count, room) > (most, roomiest)) {
-                second = Some((count, room, group));
+            let free_space = if is_its_turn { PerMille::MAX } else { free_space };
+            if second.is_none_or(|(most, emptiest, _)| (count, free_space) > (most, emptiest)) {
+                second = Some((count, free_space, group));
             }
         }
         second.map(|(_, _, group)| group)
@@ -147,20 +147,20 @@ impl Chooser {
         live: &dyn Fn(DiskId) -> bool,
         free: &dyn Fn(DiskId) -> PerMille,
     ) -> Option<&PlacementGroup> {
-        let mut roomiest: Option<(PerMille, &PlacementGroup)> = None;
-        for group in self.preference(extent, profile).take(AROUND_MAX) {
-            let room = written(group).map(free).min().unwrap_or(0);
-            if room == 0 || !written(group).all(|disk| !slow.contains(&disk) && live(disk)) {
+        let mut emptiest: Option<(PerMille, &PlacementGroup)> = None;
+        for group in self.preference(extent, profile).take(SEARCHED_GROUPS_MAX) {
+            let free_space = written(group).map(free).min().unwrap_or(0);
+            if free_space == 0 || !written(group).all(|disk| !slow.contains(&disk) && live(disk)) {
                 continue;
             }
-            if takes(extent, group, room) {
+            if takes(extent, group, free_space) {
                 return Some(group);
             }
-            if roomiest.is_none_or(|(most, _)| room > most) {
-                roomiest = Some((room, group));
+            if emptiest.is_none_or(|(most, _)| free_space > most) {
+                emptiest = Some((free_space, group));
             }
         }
-        roomiest.map(|(_, group)| group)
+        emptiest.map(|(_, group)| group)
     }
 }
 
@@ -171,8 +171,9 @@ fn written(group: &PlacementGroup) -> impl Iterator<Item = DiskId> {
 
 /// Whether a group accepts this extent: always if it has ample free space, and otherwise with a
 /// probability proportional to its free space.
-fn takes(extent: ExtentId, group: &PlacementGroup, room: PerMille) -> bool {
-    score(Fixed(extent.to_bytes()), key_of(group)) % u64::from(ROOMY) < u64::from(room)
+fn takes(extent: ExtentId, group: &PlacementGroup, free_space: PerMille) -> bool {
+    score(Fixed(extent.to_bytes()), key_of(group)) % u64::from(AMPLE_FREE_PER_MILLE)
+        < u64::from(free_space)
 }
 
 #[cfg(test)]

@@ -64,10 +64,10 @@ struct Balancer<'a> {
 impl Balancer<'_> {
     /// Returns whether any such move is due, now or when its nodes are free.
     fn reduce_peers(&mut self) -> bool {
-        let room = usize::from(self.well.iter().any(|&node| self.is_shut_out(node)));
+        let headroom = usize::from(self.well.iter().any(|&node| self.is_shut_out(node)));
         let (nodes, mut is_needed) = (self.plan.nodes, false);
         for &node in nodes.keys() {
-            if !self.plan.peers.has_room(node, room)
+            if !self.plan.peers.can_add_peers(node, headroom)
                 && let Some((source, target)) = self.consolidation(node)
             {
                 is_needed = true;
@@ -130,7 +130,7 @@ impl Balancer<'_> {
 
     fn emptiest_set(&self, voters: usize) -> Option<Vec<NodeId>> {
         let mut free = self.well.clone();
-        free.retain(|&node| self.plan.peers.has_room(node, voters.saturating_sub(1)));
+        free.retain(|&node| self.plan.peers.can_add_peers(node, voters.saturating_sub(1)));
         (0..voters).try_fold(Vec::new(), |set: Vec<NodeId>, _| self.extended(&set, &free))
     }
 

@@ -75,17 +75,17 @@ impl Domains {
     }
 
     /// How many slots of a group the nodes of a zone can hold, ignoring `in_zone`.
-    fn zone_room(&self, zone: usize, bounds: Bounds) -> usize {
-        self.zones[zone].iter().map(|&node| self.node_room(node, bounds)).sum()
+    fn zone_capacity(&self, zone: usize, bounds: Bounds) -> usize {
+        self.zones[zone].iter().map(|&node| self.node_capacity(node, bounds)).sum()
     }
 
-    fn node_room(&self, node: usize, bounds: Bounds) -> usize {
+    fn node_capacity(&self, node: usize, bounds: Bounds) -> usize {
         let devices = self.devices[node].values().map(|disks| disks.len().min(bounds.in_device));
         devices.sum::<usize>().min(bounds.in_node)
     }
 
-    fn room(&self, bounds: Bounds) -> usize {
-        (0..self.zones.len()).map(|zone| self.zone_room(zone, bounds).min(bounds.in_zone)).sum()
+    fn capacity(&self, bounds: Bounds) -> usize {
+        (0..self.zones.len()).map(|zone| self.zone_capacity(zone, bounds).min(bounds.in_zone)).sum()
     }
 
     /// The tightest bounds under which a group can be placed. `None` if there are too few disks.
@@ -94,7 +94,7 @@ impl Domains {
         let even = width.div_ceil(self.zones.len().max(1));
         let tightest = |in_node: usize| {
             let fits = |&in_zone: &usize| {
-                self.room(Bounds { in_zone, in_node, in_device: width }) >= width
+                self.capacity(Bounds { in_zone, in_node, in_device: width }) >= width
             };
             (even..=width).find(fits).map(|in_zone| Bounds { in_zone, in_node, in_device: width })
         };
@@ -104,7 +104,7 @@ impl Domains {
         let best = *all.iter().find(survives).or_else(|| all.first())?;
         (1..=width)
             .map(|in_device| Bounds { in_device, ..best })
-            .find(|&bounds| self.room(bounds) >= width)
+            .find(|&bounds| self.capacity(bounds) >= width)
     }
 
     /// The average number of slots per group on each disk. The shares sum to the profile's width.
@@ -113,8 +113,8 @@ impl Domains {
             |&node: &usize| self.nodes[node].iter().map(|&at| self.homes[at].weight).sum::<f64>();
         let zones: Vec<(f64, f64)> = (0..self.zones.len())
             .map(|zone| {
-                let room = self.zone_room(zone, bounds).min(bounds.in_zone);
-                (self.zones[zone].iter().map(weight_of_node).sum(), count(room))
+                let capacity = self.zone_capacity(zone, bounds).min(bounds.in_zone);
+                (self.zones[zone].iter().map(weight_of_node).sum(), count(capacity))
             })
             .collect();
         let mut shares = vec![0.0; self.homes.len()];
@@ -123,7 +123,7 @@ impl Domains {
         {
             let nodes: Vec<(f64, f64)> = self.zones[zone]
                 .iter()
-                .map(|node| (weight_of_node(node), count(self.node_room(*node, bounds))))
+                .map(|node| (weight_of_node(node), count(self.node_capacity(*node, bounds))))
                 .collect();
             for (&node, of_node) in self.zones[zone].iter().zip(capped_shares(of_zone, &nodes)) {
                 self.share_node(node, of_node, bounds, &mut shares);

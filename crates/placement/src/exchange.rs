@@ -11,7 +11,7 @@
 //! that period would mistake intermittent load for lasting load.
 
 use crate::copysets::without;
-use crate::replicas::{Plan, ReplicaNode, ReplicaStep, Way};
+use crate::replicas::{Plan, ReplicaNode, ReplicaStep, Swap};
 use crate::writes::Writes;
 use ashlar_types::{NodeId, RangeId, RangeReplicas, ReplicaMove};
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ pub fn plan_exchange(
     }
     let held = held_by_each(ranges);
     let mut best: Option<(i128, Exchange<'_>)> = None;
-    for there in ranges.iter().filter(is_busy).flat_map(|one| plan.ways(one)) {
+    for there in ranges.iter().filter(is_busy).flat_map(|one| plan.swaps(one)) {
         if !parts.iter().all(|part| gap(part, &[there.from], &[there.to]).is_some())
             || !plan.keeps_zones(there)
         {
@@ -116,8 +116,8 @@ fn is_worth_it(less: u64, gap: u64) -> bool {
 /// Moves a busy range to another node, and usually a quieter range in the opposite direction.
 #[derive(Clone, Copy)]
 struct Exchange<'a> {
-    there: Way<'a>,
-    back: Option<Way<'a>>,
+    there: Swap<'a>,
+    back: Option<Swap<'a>>,
 }
 
 impl Exchange<'_> {
@@ -128,7 +128,7 @@ impl Exchange<'_> {
     }
 
     fn gain_of(&self, writes: &Writes<'_>) -> Option<i128> {
-        let Way { one, from, to } = self.there;
+        let Swap { one, from, to } = self.there;
         let back = self.back.map_or(0, |back| writes.of_range(back.one.range.id));
         let less = writes.of_range(one.range.id).saturating_sub(back);
         let busier = writes.of_node(from).saturating_sub(writes.of_node(to));
@@ -136,7 +136,7 @@ impl Exchange<'_> {
     }
 
     fn steps(self) -> Vec<ReplicaStep> {
-        [Some(self.there), self.back].into_iter().flatten().map(Way::step).collect()
+        [Some(self.there), self.back].into_iter().flatten().map(Swap::step).collect()
     }
 }
 
@@ -157,15 +157,15 @@ fn gap(writes: &Writes<'_>, from: &[NodeId], to: &[NodeId]) -> Option<u64> {
 fn returns<'r>(
     plan: &Plan<'_>,
     held: &BTreeMap<NodeId, Vec<&'r RangeReplicas>>,
-    there: Way<'r>,
-) -> Vec<Option<Way<'r>>> {
-    let Way { from, to, .. } = there;
+    there: Swap<'r>,
+) -> Vec<Option<Swap<'r>>> {
+    let Swap { from, to, .. } = there;
     if plan.held(from) > plan.held(to) {
         return vec![None];
     }
     let theirs = held.get(&to).into_iter().flatten().copied();
     let may_come = |one: &&RangeReplicas| plan.is_well(from) && !one.range.voters.contains(&from);
-    theirs.filter(may_come).map(|one| Some(Way { one, from: to, to: from })).collect()
+    theirs.filter(may_come).map(|one| Some(Swap { one, from: to, to: from })).collect()
 }
 
 /// The ranges of which each node is a voter, excluding the root.

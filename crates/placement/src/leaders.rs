@@ -138,9 +138,9 @@ fn candidates(nodes: &BTreeMap<NodeId, LeaderNode>, ranges: &[RangeReplicas]) ->
     for RangeReplicas { range, .. } in ranges.iter().filter(resting) {
         let Some(&Some(from)) = leaders.get(&range.id) else { continue };
         let is_fit = |node: &LeaderNode| !node.is_to_rest() && node.may_lead.contains(&range.id);
-        let heirs =
+        let successors =
             range.voters.iter().filter(|to| **to != from && nodes.get(to).is_some_and(is_fit));
-        steps.extend(heirs.map(|&to| LeaderStep { range: range.id, from, to }));
+        steps.extend(successors.map(|&to| LeaderStep { range: range.id, from, to }));
     }
     steps
 }
@@ -183,8 +183,9 @@ impl Loads {
     /// Empty if any node omits the load of a range that it leads, because that node might be the
     /// busiest.
     fn of(nodes: &BTreeMap<NodeId, LeaderNode>) -> Self {
-        let says_all = |node: &LeaderNode| node.leads.iter().all(|id| node.paces.contains_key(id));
-        if !nodes.values().all(says_all) {
+        let reports_all =
+            |node: &LeaderNode| node.leads.iter().all(|id| node.paces.contains_key(id));
+        if !nodes.values().all(reports_all) {
             return Self(BTreeMap::new());
         }
         let paces = nodes.values().flat_map(|node| &node.paces);
@@ -201,21 +202,21 @@ impl Loads {
 
     /// The benefit of a step. `None` if it is too small, or if one of the nodes has reached its limit.
     fn gain(&self, step: LeaderStep, totals: &BTreeMap<NodeId, Totals>) -> Option<Gain> {
-        let (leader, heir) = (totals.get(&step.from)?, totals.get(&step.to)?);
-        if leader.transfers.max(heir.transfers) >= TRANSFERS_PER_NODE {
+        let (leader, successor) = (totals.get(&step.from)?, totals.get(&step.to)?);
+        if leader.transfers.max(successor.transfers) >= TRANSFERS_PER_NODE {
             return None;
         }
         if leader.is_to_rest {
-            return Some(Gain::Rest(Reverse(heir.ranges)));
+            return Some(Gain::Rest(Reverse(successor.ranges)));
         }
         let (load, busy) = (self.of_range(step.range), leader.load);
-        let busier = busy.saturating_sub(heir.load);
+        let busier = busy.saturating_sub(successor.load);
         // The gap must be a quarter of the leader's load, and large enough that the two nodes do
         // not merely swap loads.
         if load >= u64::from(PACE_MIN) && busier * 4 >= busy && busier * 3 >= load * 4 {
             return Some(Gain::Pace(busier, load.min(busier - load)));
         }
-        let more = leader.ranges.saturating_sub(heir.ranges);
+        let more = leader.ranges.saturating_sub(successor.ranges);
         (more >= 2 && busier >= load).then_some(Gain::Ranges(more, Reverse(load)))
     }
 }

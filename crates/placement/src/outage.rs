@@ -7,27 +7,28 @@ use std::collections::BTreeSet;
 /// single zone: whether they are all on one node, and any other disk works. `away` holds the
 /// offline disks.
 pub fn is_one_domain(map: &ClusterMap, away: &BTreeSet<DiskId>) -> bool {
-    let is_named = |disk: &Disk| map.groups.values().any(|group| group.names(disk.id));
+    let is_referenced = |disk: &Disk| map.groups.values().any(|group| group.names(disk.id));
     // A retired disk that no group references is treated as removed, so its failure is ignored.
     // While it is online, it still proves that its zone is reachable.
     let is_well = |disk: &Disk| disk.state.is_read() && !away.contains(&disk.id);
     let is_counted =
-        |disk: &&Disk| disk.state == DiskState::Healthy || is_named(disk) || is_well(disk);
+        |disk: &&Disk| disk.state == DiskState::Healthy || is_referenced(disk) || is_well(disk);
     let counted: Vec<&Disk> = map.disks.values().filter(is_counted).collect();
-    let is_hurt = |disk: &&Disk| away.contains(&disk.id) || !disk.state.is_read();
+    let is_failed = |disk: &&Disk| away.contains(&disk.id) || !disk.state.is_read();
     let zone = |disk: &Disk| map.nodes.get(&disk.node).map(|node| node.zone.as_str());
     let zones: BTreeSet<_> = counted.iter().map(|disk| zone(disk)).collect();
     let domain = |disk: &&Disk| match zones.len() {
         0 | 1 => (None, Some(disk.node)),
         _ => (zone(disk), None),
     };
-    let hurt: BTreeSet<_> = counted.iter().copied().filter(is_hurt).map(|d| domain(&d)).collect();
-    let is_elsewhere = |disk: &&Disk| !hurt.contains(&domain(disk));
-    let is_well_in_it = |disk: &&Disk| hurt.contains(&domain(disk)) && !is_hurt(disk);
+    let failed_domains: BTreeSet<_> =
+        counted.iter().copied().filter(is_failed).map(|d| domain(&d)).collect();
+    let is_elsewhere = |disk: &&Disk| !failed_domains.contains(&domain(disk));
+    let is_well_in_it = |disk: &&Disk| failed_domains.contains(&domain(disk)) && !is_failed(disk);
     let is_a_node = zones.len() <= 1;
     let others = counted.iter().copied().any(|disk| is_elsewhere(&disk));
     let rest = counted.iter().copied().any(|disk| is_well_in_it(&disk));
-    hurt.len() == 1 && (rest || (is_a_node && others))
+    failed_domains.len() == 1 && (rest || (is_a_node && others))
 }
 
 /// The offline disks that look like independent failures and not like a network or power outage.

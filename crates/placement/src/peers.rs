@@ -63,13 +63,13 @@ impl Peers {
     }
 
     /// Whether `node` would be within its limit with `more` peers.
-    pub(crate) fn has_room(&self, node: NodeId, more: usize) -> bool {
+    pub(crate) fn can_add_peers(&self, node: NodeId, more: usize) -> bool {
         self.0.get(&node).is_none_or(|known| known.peers.len() + more <= known.limit)
     }
 
     /// Whether all these nodes would be within their limits if they shared a range.
     pub(crate) fn allow(&self, set: &[NodeId]) -> bool {
-        set.iter().all(|&node| self.has_room(node, self.added(node, set).count()))
+        set.iter().all(|&node| self.can_add_peers(node, self.added(node, set).count()))
     }
 
     /// The peers that `node` would gain from a range on `set`.

@@ -198,7 +198,7 @@ fn append(
         PlacementGroup { id, profile, epoch: Epoch(1), homes, moving: None, open: true }
     };
     while solver.groups() < base
-        || (solver.groups() < most && someone_is_behind(solver, disks, base))
+        || (solver.groups() < most && is_any_disk_below_share(solver, disks, base))
     {
         added.push(add(solver));
     }
@@ -221,7 +221,7 @@ fn are_writes_uneven(solver: &Solver<'_>) -> bool {
 }
 
 /// Whether any disk is more than two slots below its share of a table of `base` groups.
-fn someone_is_behind(solver: &Solver<'_>, disks: usize, base: usize) -> bool {
+fn is_any_disk_below_share(solver: &Solver<'_>, disks: usize, base: usize) -> bool {
     (0..disks).any(|at| count(solver.slots(at)) + 2.0 < solver.share(at) * count(base))
 }
 
@@ -367,16 +367,16 @@ impl Table {
             fill.note_move(transfer.group, Some(transfer.giver), transfer.taker);
             self.transfer(solver, &mut givers, transfer, moves);
         }
-        let is_content = |&at: &usize| {
+        let is_balanced = |&at: &usize| {
             fill.has_data() && !fill.is_filling(at) && solver.behind(at) < UNEVEN_SLOTS
         };
-        let mut skipped: BTreeSet<usize> = (0..solver.disks()).filter(is_content).collect();
+        let mut skipped: BTreeSet<usize> = (0..solver.disks()).filter(is_balanced).collect();
         loop {
             let may_take = |at: usize| solver.takes(at) && !skipped.contains(&at);
-            let is_hungry = |at: &usize| solver.behind(*at) >= MOVE_FROM_SLOTS && may_take(*at);
-            let hungry = (0..solver.disks()).filter(is_hungry);
-            let hungriest = hungry.max_by(|&a, &b| solver.behind(a).total_cmp(&solver.behind(b)));
-            let Some(taker) = hungriest else { return };
+            let needs_slots = |at: &usize| solver.behind(*at) >= MOVE_FROM_SLOTS && may_take(*at);
+            let needy = (0..solver.disks()).filter(needs_slots);
+            let neediest = needy.max_by(|&a, &b| solver.behind(a).total_cmp(&solver.behind(b)));
+            let Some(taker) = neediest else { return };
             let is_legal = |id, giver: usize| {
                 gives[giver] && fill.is_empty(id) && self.may_move(map, solver, id, giver, taker)
             };

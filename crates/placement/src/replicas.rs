@@ -73,8 +73,8 @@ pub fn plan_replicas(
     let mut plan = Plan::of(nodes, ranges);
     let moving: Vec<&ReplicaMove> = ranges.iter().filter_map(|one| one.moving.as_ref()).collect();
     let is_left = |node: &NodeId| plan.is_left(*node);
-    let hopeless = moving.iter().filter(|step| step.to.iter().any(is_left));
-    let mut steps: Vec<_> = hopeless.map(|&step| ReplicaStep::Cancel(step.clone())).collect();
+    let doomed = moving.iter().filter(|step| step.to.iter().any(is_left));
+    let mut steps: Vec<_> = doomed.map(|&step| ReplicaStep::Cancel(step.clone())).collect();
     let resting = ranges.iter().filter(|one| one.moving.is_none() && !one.has_ended());
     let mut is_repairing = false;
     for one in resting {
@@ -119,13 +119,13 @@ pub fn plan_fewer_voters(
 
 /// A candidate move that replaces one voter of a range.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Way<'a> {
+pub(crate) struct Swap<'a> {
     pub(crate) one: &'a RangeReplicas,
     pub(crate) from: NodeId,
     pub(crate) to: NodeId,
 }
 
-impl Way<'_> {
+impl Swap<'_> {
     pub(crate) fn step(self) -> ReplicaStep {
         ReplicaStep::Begin(self.one.range.voters.clone(), self.change())
     }
@@ -239,25 +239,25 @@ impl<'a> Plan<'a> {
 
     /// Every possible replacement of one voter. Callers check [`Self::keeps_zones`] later, because
     /// cheaper tests rule out most candidates.
-    pub(crate) fn ways<'r>(&self, one: &'r RangeReplicas) -> impl Iterator<Item = Way<'r>> {
+    pub(crate) fn swaps<'r>(&self, one: &'r RangeReplicas) -> impl Iterator<Item = Swap<'r>> {
         let voters = &one.range.voters;
         let from = voters.iter().copied().filter(move |&from| self.answers(from));
         from.flat_map(move |from| {
             let others = self.nodes.keys().copied().filter(move |to| !voters.contains(to));
-            others.filter(move |&to| self.is_well(to)).map(move |to| Way { one, from, to })
+            others.filter(move |&to| self.is_well(to)).map(move |to| Swap { one, from, to })
         })
     }
 
     /// Whether the move leaves the voters at least as well spread over zones.
-    pub(crate) fn keeps_zones(&self, way: Way<'_>) -> bool {
-        let now = &way.one.range.voters;
-        let then = now.iter().map(|&voter| if voter == way.from { way.to } else { voter });
+    pub(crate) fn keeps_zones(&self, swap: Swap<'_>) -> bool {
+        let now = &swap.one.range.voters;
+        let then = now.iter().map(|&voter| if voter == swap.from { swap.to } else { voter });
         self.crowding(&then.collect::<Vec<_>>()) <= self.crowding(now)
     }
 
     /// The best node to join `stay`, excluding `voters`. Prefers the least used zone, then a node
     /// within the peer limits, then the fewest replicas.
-    fn best_beside(&self, stay: &[NodeId], voters: &[NodeId]) -> Option<NodeId> {
+    fn best_new_voter(&self, stay: &[NodeId], voters: &[NodeId]) -> Option<NodeId> {
         let free = self.nodes.keys().filter(|node| self.is_well(**node) && !voters.contains(node));
         let price = |node: &&NodeId| {
             let beside: Vec<NodeId> = stay.iter().copied().chain([**node]).collect();
@@ -307,7 +307,7 @@ impl<'a> Plan<'a> {
             return None;
         }
         let stay: Vec<NodeId> = voters.iter().copied().filter(|&voter| voter != from).collect();
-        let to = self.best_beside(&stay, voters)?;
+        let to = self.best_new_voter(&stay, voters)?;
         Some(ReplicaMove { range, from: vec![from], to: vec![to] })
     }
 
@@ -315,7 +315,7 @@ impl<'a> Plan<'a> {
     fn grow(&self, range: RangeId, voters: &[NodeId], count: usize) -> Option<ReplicaMove> {
         let (mut to, mut beside) = (Vec::new(), voters.to_vec());
         while beside.len() < count {
-            let Some(next) = self.best_beside(&beside, &beside) else { break };
+            let Some(next) = self.best_new_voter(&beside, &beside) else { break };
             to.push(next);
             beside.push(next);
         }

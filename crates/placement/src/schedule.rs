@@ -32,7 +32,7 @@ impl Default for MoveLimits {
 /// This many stalled moves per disk do not count against [`MoveLimits`]; otherwise two stalled
 /// moves would block all others. Further ones do count, because each is retried repeatedly and
 /// every retry lists its shards.
-const ASIDE: MoveLimits = MoveLimits { to_a_disk: 8, from_a_disk: 8 };
+const STALLED_EXEMPT: MoveLimits = MoveLimits { to_a_disk: 8, from_a_disk: 8 };
 
 /// The live state of disks and jobs, which the cluster map does not store.
 pub trait Reach {
@@ -97,9 +97,9 @@ impl Outlook {
     }
 }
 
-const NO_PLACE: &str = "no eligible target disk has free space; add a disk";
-const AWAY: &str = "a required disk is offline";
-const AT_ONCE: &str = "the limit on concurrent slot moves is reached";
+const NO_TARGET: &str = "no eligible target disk has free space; add a disk";
+const DISK_OFFLINE: &str = "a required disk is offline";
+const LIMIT_REACHED: &str = "the limit on concurrent slot moves is reached";
 
 /// The map as it will be once all running moves have finished. A move to a lost disk is treated as
 /// cancelled, unless the slot has to leave its current disk.
@@ -116,7 +116,7 @@ pub fn settled(map: &ClusterMap) -> ClusterMap {
 }
 
 /// Cancellations for moves whose target is lost and whose slot may stay on its current disk.
-fn taken_back(map: &ClusterMap) -> impl Iterator<Item = SlotMove> {
+fn cancellations(map: &ClusterMap) -> impl Iterator<Item = SlotMove> {
     map.groups.values().filter_map(|group| {
         let (slot, to) = group.moving?;
         let home = *group.homes.get(usize::from(slot.0))?;
@@ -168,13 +168,13 @@ pub fn extend_beside(
     let diff = planner.extend(settings)?;
     let is_whole = |group: &PlacementGroup| group.homes.iter().all(|&home| reach.is_there(home));
     let is_of_use = diff.added.iter().any(is_whole);
-    (is_of_use && planner.are_moves_left() && !do_moves_go_on(map, reach)).then_some(diff)
+    (is_of_use && planner.are_moves_left() && !can_moves_progress(map, reach)).then_some(diff)
 }
 
 /// Whether any running move can progress, or any new move could start.
-fn do_moves_go_on(map: &ClusterMap, reach: &dyn Reach) -> bool {
+fn can_moves_progress(map: &ClusterMap, reach: &dyn Reach) -> bool {
     let is_there = |disk| reach.is_there(disk);
-    let goes_on = |group: &PlacementGroup| {
+    let progresses = |group: &PlacementGroup| {
         group.moving.is_some_and(|(slot, to)| {
             map.is_read(to)
                 && is_there(to)
@@ -183,7 +183,7 @@ fn do_moves_go_on(map: &ClusterMap, reach: &dyn Reach) -> bool {
         })
     };
     let all_at_once = MoveLimits { to_a_disk: usize::MAX, from_a_disk: usize::MAX };
-    map.groups.values().any(goes_on) || !schedule(map, all_at_once, reach).is_empty()
+    map.groups.values().any(progresses) || !schedule(map, all_at_once, reach).is_empty()
 }
 
 /// The moves that may begin now: see [`Outlook::steps`].
@@ -200,10 +200,10 @@ pub fn outlook(map: &ClusterMap, limits: MoveLimits, reach: &dyn Reach) -> Outlo
         &takes,
         &|disk| reach.is_replaced(disk),
     );
-    wanted.sort_by_key(|&(id, slot, _)| place_in_line(map, id, slot));
-    let mut steps: Vec<SlotMove> = taken_back(map).collect();
+    wanted.sort_by_key(|&(id, slot, _)| priority(map, id, slot));
+    let mut steps: Vec<SlotMove> = cancellations(map).collect();
     let mut touched: BTreeSet<PgId> = steps.iter().map(|step| step.group).collect();
-    let (mut books, mut jobs) = (Books::of(map, reach), Jobs::of(map, reach.sizes()));
+    let (mut counts, mut jobs) = (MoveCounts::of(map, reach), Jobs::of(map, reach.sizes()));
     for (id, slot, to) in wanted {
         let Some(group) = map.groups.get(&id) else { continue };
         let (cause, margin) = map.cause_of_move(group, slot);
@@ -211,21 +211,21 @@ pub fn outlook(map: &ClusterMap, limits: MoveLimits, reach: &dyn Reach) -> Outlo
         if reach.is_paused(cause.kind, margin) {
             continue;
         }
-        let home = living_home(map, group, slot);
+        let home = readable_home(map, group, slot);
         let mut ends = group.moving.into_iter().flat_map(|(moving, _)| group.places(moving));
         if let Some(failed) = ends.find(|&disk| map.is_read(disk) && reach.has_failed(disk)) {
             job.job.held_up =
                 Some(format!("disk {failed} failed during a slot move; repair or replace it"));
         } else if !is_there(to) || !can_be_copied(map, group, slot, reach) {
-            job.waits(AWAY);
+            job.waits(DISK_OFFLINE);
         } else if !may_begin(map, group, slot)
-            || !books.have_room(to, home, limits)
+            || !counts.have_capacity(to, home, limits)
             || !touched.insert(id)
         {
-            job.waits(AT_ONCE);
+            job.waits(LIMIT_REACHED);
         } else {
             job.is_moving = true;
-            books.note(to, home);
+            counts.note(to, home);
             steps.push(SlotMove { group: id, epoch: group.epoch, slot, to });
         }
     }
@@ -253,7 +253,7 @@ fn wanted(
     wanted
 }
 
-fn living_home(map: &ClusterMap, group: &PlacementGroup, slot: Slot) -> Option<DiskId> {
+fn readable_home(map: &ClusterMap, group: &PlacementGroup, slot: Slot) -> Option<DiskId> {
     group.homes.get(usize::from(slot.0)).copied().filter(|&home| map.is_read(home))
 }
 
@@ -264,7 +264,7 @@ fn is_home(map: &ClusterMap, disk: DiskId) -> bool {
 
 /// The sort key of a move. Lost slots come first, starting with the groups of lowest fault
 /// tolerance; then slots that must leave a disk; then the rest.
-fn place_in_line(map: &ClusterMap, id: PgId, slot: Slot) -> ((u8, WorkKind), PgId) {
+fn priority(map: &ClusterMap, id: PgId, slot: Slot) -> ((u8, WorkKind), PgId) {
     let Some(group) = map.groups.get(&id) else {
         return (urgency(WorkKind::Rebalance, None), id);
     };
@@ -292,7 +292,7 @@ fn can_be_copied(map: &ClusterMap, group: &PlacementGroup, slot: Slot, reach: &d
         [group.profile.parity, group.profile.data].map(|count| usize::from(count).min(left.len()));
     // The repair index stands in for the lists of failed disks.
     let lists = lists.min(left.iter().filter(|disk| !reach.has_failed(**disk)).count());
-    match living_home(map, group, slot) {
+    match readable_home(map, group, slot) {
         Some(home) => reach.is_there(home) && there >= lists,
         None => there >= lists.max(sources),
     }
@@ -300,15 +300,15 @@ fn can_be_copied(map: &ClusterMap, group: &PlacementGroup, slot: Slot, reach: &d
 
 /// The number of running moves to and from each disk.
 #[derive(Default)]
-struct Books {
+struct MoveCounts {
     to: BTreeMap<DiskId, usize>,
     from: BTreeMap<DiskId, usize>,
 }
 
-impl Books {
+impl MoveCounts {
     /// Counts the running moves, except paused ones and a limited number of stalled ones.
     fn of(map: &ClusterMap, reach: &dyn Reach) -> Self {
-        let (mut books, mut aside) = (Self::default(), Self::default());
+        let (mut counts, mut exempt) = (Self::default(), Self::default());
         for group in map.groups.values() {
             let Some((slot, to)) = group.moving.filter(|(_, to)| map.is_read(*to)) else {
                 continue;
@@ -316,15 +316,16 @@ impl Books {
             if map.is_move_held(group, slot, &|kind, margin| reach.is_paused(kind, margin)) {
                 continue;
             }
-            let home = living_home(map, group, slot);
-            let is_aside = reach.has_to_wait(group.id, to) && aside.have_room(to, home, ASIDE);
-            let its = if is_aside { &mut aside } else { &mut books };
+            let home = readable_home(map, group, slot);
+            let is_exempt =
+                reach.has_to_wait(group.id, to) && exempt.have_capacity(to, home, STALLED_EXEMPT);
+            let its = if is_exempt { &mut exempt } else { &mut counts };
             its.note(to, home);
         }
-        books
+        counts
     }
 
-    fn have_room(&self, to: DiskId, home: Option<DiskId>, limits: MoveLimits) -> bool {
+    fn have_capacity(&self, to: DiskId, home: Option<DiskId>, limits: MoveLimits) -> bool {
         let count = |of: &BTreeMap<DiskId, usize>, disk| of.get(&disk).copied().unwrap_or(0);
         count(&self.to, to) < limits.to_a_disk
             && home.is_none_or(|home| count(&self.from, home) < limits.from_a_disk)
@@ -399,7 +400,7 @@ impl<'a> Jobs<'a> {
             if counted.is_moving || is_paused {
                 counted.job.held_up = None;
             } else {
-                counted.waits(NO_PLACE);
+                counted.waits(NO_TARGET);
             }
             counted.job
         };

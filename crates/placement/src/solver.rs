@@ -13,7 +13,7 @@ use ashlar_types::{DiskId, PgId, PlacementGroup, Profile};
 use std::collections::BTreeMap;
 
 /// A member that lacks this many slots is chosen regardless of the ring's order.
-const HUNGRY_SLOTS: f64 = 1.5;
+const URGENT_DEFICIT_SLOTS: f64 = 1.5;
 
 /// The state of a plan for one profile.
 pub(crate) struct Solver<'a> {
@@ -167,9 +167,9 @@ impl<'a> Solver<'a> {
     pub(crate) fn may_join(&self, at: usize, others: &[usize]) -> bool {
         let home = &self.domains.homes[at];
         self.takes[at]
-            && self.disk_has_room(at, others)
-            && self.zone_has_room(home.zone, others)
-            && self.node_has_room(home.node, others)
+            && self.disk_has_capacity(at, others)
+            && self.zone_has_capacity(home.zone, others)
+            && self.node_has_capacity(home.node, others)
     }
 
     /// Whether the device, node or zone of this disk has more slots of its group than the bounds allow.
@@ -185,12 +185,13 @@ impl<'a> Solver<'a> {
     }
 
     fn pick(&self, chosen: &[usize], ranks: &[usize]) -> Option<usize> {
-        let zones = (0..self.domains.zones.len()).filter(|&zone| self.zone_has_room(zone, chosen));
+        let zones =
+            (0..self.domains.zones.len()).filter(|&zone| self.zone_has_capacity(zone, chosen));
         let zone = prefer(zones.map(|zone| self.candidate(zone, self.disks_of_zone(zone), ranks)))?;
         let nodes = self.domains.zones[zone].iter().copied();
-        let nodes = nodes.filter(|&node| self.node_has_room(node, chosen));
+        let nodes = nodes.filter(|&node| self.node_has_capacity(node, chosen));
         let node = prefer(nodes.map(|node| self.candidate(node, self.disks_of(node), ranks)))?;
-        let disks = self.disks_of(node).filter(|&at| self.disk_has_room(at, chosen));
+        let disks = self.disks_of(node).filter(|&at| self.disk_has_capacity(at, chosen));
         prefer(disks.map(|at| self.candidate(at, std::iter::once(at), ranks)))
     }
 
@@ -231,19 +232,19 @@ impl<'a> Solver<'a> {
         homes.filter(|&&other| device(other) == device(at)).count()
     }
 
-    fn disk_has_room(&self, at: usize, chosen: &[usize]) -> bool {
+    fn disk_has_capacity(&self, at: usize, chosen: &[usize]) -> bool {
         !chosen.contains(&at) && self.in_device(at, chosen.iter()) < self.bounds.in_device
     }
 
-    fn zone_has_room(&self, zone: usize, chosen: &[usize]) -> bool {
+    fn zone_has_capacity(&self, zone: usize, chosen: &[usize]) -> bool {
         let nodes = || self.domains.zones[zone].iter();
         self.in_zone(zone, chosen.iter()) < self.bounds.in_zone
-            && nodes().any(|&node| self.node_has_room(node, chosen))
+            && nodes().any(|&node| self.node_has_capacity(node, chosen))
     }
 
-    fn node_has_room(&self, node: usize, chosen: &[usize]) -> bool {
+    fn node_has_capacity(&self, node: usize, chosen: &[usize]) -> bool {
         self.in_node(node, chosen.iter()) < self.bounds.in_node
-            && self.disks_of(node).any(|at| self.disk_has_room(at, chosen))
+            && self.disks_of(node).any(|at| self.disk_has_capacity(at, chosen))
     }
 }
 
@@ -253,7 +254,7 @@ impl<'a> Solver<'a> {
 fn prefer(candidates: impl Iterator<Item = Candidate>) -> Option<usize> {
     let key = |one: &Candidate| {
         let (class, need) = match one.behind {
-            behind if behind >= HUNGRY_SLOTS => (0, -behind),
+            behind if behind >= URGENT_DEFICIT_SLOTS => (0, -behind),
             behind if behind > 0.0 => (1, 0.0),
             behind => (2, -behind / one.share.max(f64::MIN_POSITIVE)),
         };
