@@ -41,10 +41,10 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Code;
 
 /// A try that takes longer is repeated elsewhere, even if its node answers other calls.
-const TRY_PATIENCE: Duration = Duration::from_secs(2);
+const TRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a read until the cluster map is known. A seed that is starting opens its port
 /// long before it can answer. The timeout doubles after each expiry, because all seeds may be slow.
-const SEED_PATIENCE: Duration = Duration::from_millis(100);
+const SEED_TIMEOUT: Duration = Duration::from_millis(100);
 /// No try starts with less time left than this.
 const TRY_MIN: Duration = Duration::from_millis(100);
 /// A timer that fires this late means that this process was paused. The silence during that pause
@@ -67,7 +67,7 @@ const REDIRECTS_AT_ONCE: u32 = 3;
 const BUSY_TRIES_MAX: u32 = 6;
 /// The timeout for reloading the directory when no voter of a range responds. It is short because
 /// the voters may be about to recover.
-const LOOK_PATIENCE: Duration = Duration::from_millis(500);
+const RELOAD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The range that a call is addressed to.
 #[derive(Debug, Clone, Copy)]
@@ -114,7 +114,7 @@ pub(crate) struct Attempt {
     first_doubt: Option<String>,
     _charged: Wait,
     /// The command was refused because the metadata disks are full.
-    has_no_room: bool,
+    is_out_of_space: bool,
     began: Monotonic,
     /// Addresses to which this call could not connect.
     refused: BTreeSet<String>,
@@ -129,7 +129,7 @@ pub(crate) struct Attempt {
     /// Selects the next candidate when no leader is known.
     turn: usize,
     /// Failed tries since the directory was last reloaded.
-    in_vain: usize,
+    failed_tries: usize,
     /// The number of tries that timed out.
     late: u32,
     /// For reads of the replica directory: the encoded state of the cached copy.
@@ -167,12 +167,12 @@ impl Attempt {
             _charged: charged,
             first_doubt: None,
             maybe_received: false,
-            has_no_room: false,
+            is_out_of_space: false,
             wait: WAIT_MIN,
             redirects: 0,
             busy: 0,
             turn: usize::try_from(inner.host.random.next_u64() % 1024).unwrap_or(0),
-            in_vain: 0,
+            failed_tries: 0,
             late: 0,
             known_replicas: None,
             answered_by: None,
@@ -181,7 +181,7 @@ impl Attempt {
 
     /// The error for a command that is no longer retried.
     pub(crate) fn give_up(&self, reason: String) -> Failure {
-        match (self.maybe_received, self.has_no_room) {
+        match (self.maybe_received, self.is_out_of_space) {
             (true, _) => Failure::unknown(match &self.first_doubt {
                 Some(first) if *first != reason => format!("{reason} (resent after: {first})"),
                 _ => reason,
@@ -258,7 +258,7 @@ impl Inner {
                     Next::Done(body) => return Ok(Answered { body, range }),
                     Next::Again => Duration::ZERO,
                     Next::Full(why) => {
-                        attempt.has_no_room = true;
+                        attempt.is_out_of_space = true;
                         return Err(why.into());
                     }
                     Next::Wait(pause, why) => {
@@ -276,10 +276,10 @@ impl Inner {
                         reason = why;
                         if range
                             .as_deref()
-                            .is_some_and(|range| attempt.in_vain > range.voters.len())
+                            .is_some_and(|range| attempt.failed_tries > range.voters.len())
                         {
-                            attempt.in_vain = 0;
-                            self.look_for_others(attempt.deadline).await;
+                            attempt.failed_tries = 0;
+                            self.reload_voters(attempt.deadline).await;
                         }
                         if !attempt.pause(self, pause).await {
                             return Err(reason.into());
@@ -307,7 +307,7 @@ impl Inner {
     ) -> Result<OwnedSemaphorePermit, String> {
         let (id, clock) = (range.map_or(RangeId::ROOT, |range| range.id), &self.host.clock);
         let left = deadline - clock.now();
-        let slot = self.queries.enter(id, clock, left - TRY_PATIENCE.min(left / 2)).await;
+        let slot = self.queries.enter(id, clock, left - TRY_TIMEOUT.min(left / 2)).await;
         slot.ok_or_else(|| format!("too many reads are waiting for {id}; retry later"))
     }
 
@@ -323,7 +323,7 @@ impl Inner {
             return Next::Refresh(self.host.clock.now());
         }
         let id = range.map_or(RangeId::ROOT, |range| range.id);
-        let Some(route) = self.whom_to_ask(range, attempt) else {
+        let Some(route) = self.choose_route(range, attempt) else {
             self.want_map();
             return Next::wait("no metadata node address is known".to_owned());
         };
@@ -347,11 +347,11 @@ impl Inner {
         let failed = |attempt: &mut Attempt, why: String| {
             self.directory.set_leader(id, None);
             attempt.turn += 1;
-            attempt.in_vain += 1;
+            attempt.failed_tries += 1;
             Next::wait(format!("{address}: {why}"))
         };
         let no_root = |attempt: &mut Attempt| {
-            let is_news = self.directory.is_no_root(&address, self.host.clock.now());
+            let is_news = self.directory.note_no_root(&address, self.host.clock.now());
             let next = failed(attempt, "the node has no replica of the root range".to_owned());
             if is_news { Next::Again } else { next }
         };
@@ -445,7 +445,7 @@ impl Inner {
         if let Some(Reply::Leader(_)) = reply.result {
             if sent - attempt.began < ELECTION_TIME {
                 // A replica has answered, so there is no reason yet to wait for the root's directory.
-                attempt.in_vain = 0;
+                attempt.failed_tries = 0;
                 attempt.wait = attempt.wait.min(ELECTION_POLL);
             }
         } else if !reply.leader_address.is_empty() {
@@ -465,15 +465,15 @@ impl Inner {
         }
         attempt.busy = 0;
         attempt.turn += 1;
-        attempt.in_vain += 1;
+        attempt.failed_tries += 1;
     }
 
-    fn try_patience(&self, verb: Verb, attempt: &Attempt) -> Duration {
+    fn try_timeout(&self, verb: Verb, attempt: &Attempt) -> Duration {
         match verb {
             Verb::Query if self.map.load().epoch == Epoch(0) => {
-                SEED_PATIENCE.saturating_mul(2_u32.saturating_pow(attempt.late)).min(TRY_PATIENCE)
+                SEED_TIMEOUT.saturating_mul(2_u32.saturating_pow(attempt.late)).min(TRY_TIMEOUT)
             }
-            Verb::Query | Verb::Execute => TRY_PATIENCE,
+            Verb::Query | Verb::Execute => TRY_TIMEOUT,
         }
     }
 
@@ -489,7 +489,7 @@ impl Inner {
     ) -> Option<Result<MetadataReply, tonic::Status>> {
         let (clock, silence, address) = (&self.host.clock, &self.silence, &route.address);
         let sent = clock.now();
-        let patience = self.try_patience(verb, attempt).min(attempt.deadline - sent);
+        let patience = self.try_timeout(verb, attempt).min(attempt.deadline - sent);
         // Boxed, because nearly every future of the client contains this one.
         let mut sending = Box::pin(self.send(route, verb, request));
         if route.through.is_some() {
@@ -542,7 +542,7 @@ impl Inner {
                     return None;
                 }
             }
-            if silence.judge(address, listening, now) || now - sent >= patience {
+            if silence.detect(address, listening, now) || now - sent >= patience {
                 return None;
             }
         }
@@ -611,7 +611,7 @@ impl Inner {
     }
 
     /// The leader if it is known and reachable, else each candidate in turn. Silent or unreachable ones only if all are.
-    fn whom_to_ask(&self, range: Option<&RangeDescriptor>, attempt: &Attempt) -> Option<Route> {
+    fn choose_route(&self, range: Option<&RangeDescriptor>, attempt: &Attempt) -> Option<Route> {
         let now = self.host.clock.now();
         let is_heard = |address: &String| !self.silence.is_silent(address, now);
         let is_reachable = |address: &String| self.is_reachable(address, now);
@@ -666,7 +666,7 @@ impl Inner {
             map.nodes.values().filter(|node| node.roles.contains(&ashlar_types::Role::Meta));
         let seeds = self.config.seeds.iter().cloned();
         let known = metas.map(|node| node.address.clone()).chain(seeds).collect();
-        self.directory.root_among(known, self.host.clock.now())
+        self.directory.root_candidates(known, self.host.clock.now())
     }
 
     pub(crate) fn node_address(&self, node: NodeId) -> Option<String> {
@@ -676,9 +676,9 @@ impl Inner {
 
     /// Reloads the directory after every known voter has failed or redirected the call, because the
     /// voters may have been replaced.
-    async fn look_for_others(&self, deadline: Monotonic) {
+    async fn reload_voters(&self, deadline: Monotonic) {
         let now = self.host.clock.now();
-        let soon = deadline.min(now + LOOK_PATIENCE);
+        let soon = deadline.min(now + RELOAD_TIMEOUT);
         if let Err(why) = Box::pin(self.refresh_directory(now, soon)).await {
             tracing::debug!(why, "cannot refresh the range directory");
         }

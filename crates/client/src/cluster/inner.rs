@@ -15,7 +15,7 @@ use crate::state::health::{Health, Hedges};
 use crate::state::open_reads::OpenReads;
 use crate::state::pool::Pool;
 use crate::state::query_limit::QueryLimit;
-use crate::state::quota_requests::Askers;
+use crate::state::quota_requests::QuotaRequests;
 use crate::state::session::Session;
 use crate::state::silence::Silence;
 use crate::{ClientConfig, Failure};
@@ -54,7 +54,7 @@ const IDLE_BYTES_MAX: u64 = 256 << 20;
 /// The minimum cost of a shard read: its connection, with buffers and keys.
 const CONNECTION_BYTES: u64 = 64 << 10;
 /// The interval between checks for sessions that can be ended.
-const TIDY_EVERY: Duration = Duration::from_secs(10);
+const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(10);
 /// How long writes wait for the replacement of an aged session before they go on using it.
 const RENEWAL_WAIT: Duration = Duration::from_secs(1);
 
@@ -81,7 +81,7 @@ pub(crate) struct Inner {
     pub(crate) replicas: ArcSwapOption<(u128, ReplicaDirectory)>,
     pub(crate) buckets: BucketCache,
     pub(crate) bucket_mirror: Mutex<BucketMirror>,
-    pub(crate) askers: Askers,
+    pub(crate) askers: QuotaRequests,
     pub(crate) feeds: Feeds,
     pub(crate) health: Health,
     pub(crate) busy_disks: BusyDisks,
@@ -142,7 +142,7 @@ impl Inner {
             replicas: ArcSwapOption::empty(),
             buckets: BucketCache::default(),
             bucket_mirror: Mutex::default(),
-            askers: Askers::default(),
+            askers: QuotaRequests::default(),
             feeds: Feeds::default(),
             health: Health::default(),
             busy_disks: BusyDisks::default(),
@@ -180,7 +180,7 @@ impl Inner {
     pub(crate) fn start(self: &Arc<Self>) {
         self.spawn("cluster map", keep_map(Arc::downgrade(self)));
         self.spawn("disk pings", crate::cluster::pings::keep_pinging(Arc::downgrade(self)));
-        self.spawn("session ends", keep_tidy(Arc::downgrade(self)));
+        self.spawn("session ends", clean_up_periodically(Arc::downgrade(self)));
     }
 
     /// Runs `work` in the background until it ends or the node stops.
@@ -202,7 +202,7 @@ impl Inner {
 
     /// Runs `work` in its own task, so that it progresses even if the receiver is rarely polled.
     /// Dropping the receiver cancels it.
-    pub(crate) fn aside<T: Send + 'static>(
+    pub(crate) fn run_in_task<T: Send + 'static>(
         &self,
         name: &'static str,
         work: impl Future<Output = T> + Send + 'static,
@@ -501,7 +501,7 @@ impl Inner {
 
     /// Waits until each of `disks` may receive `bytes` of background writes. They are limited to
     /// the same rate as slot moves.
-    pub(crate) async fn let_clients_go_first(&self, disks: &[DiskId], bytes: u64) -> Turn<'_> {
+    pub(crate) async fn throttle_background(&self, disks: &[DiskId], bytes: u64) -> Turn<'_> {
         let now = self.host.clock.now();
         let rate = |disk| self.health.move_bytes_per_second(disk);
         let disks = disks.iter().map(|&disk| (disk, rate(disk))).collect();
@@ -515,7 +515,7 @@ impl Inner {
     }
 
     /// Reserves memory for `reads` overtaken shard reads of `each` bytes, if it is available now.
-    pub(crate) fn room_for_overtaken(
+    pub(crate) fn reserve_for_overtaken(
         &self,
         reads: usize,
         each: u64,
@@ -582,12 +582,12 @@ async fn keep_map(client: Weak<Inner>) {
     }
 }
 
-async fn keep_tidy(client: Weak<Inner>) {
+async fn clean_up_periodically(client: Weak<Inner>) {
     while let Some(inner) = client.upgrade() {
         inner.dialer.close_unused();
         inner.retire_idle();
         inner.end_retired().await;
-        inner.host.clock.tick(TIDY_EVERY.min(inner.config.session_age_max)).await;
+        inner.host.clock.tick(CLEAN_UP_INTERVAL.min(inner.config.session_age_max)).await;
     }
 }
 
@@ -605,7 +605,7 @@ mod tests {
             let config = ClientConfig { memory_bytes, ..ClientConfig::new(vec![], NodeId(1), 1) };
             let inner = Inner::new(host, dialer, config);
             let at_once = |each: u64| {
-                let held = std::iter::from_fn(|| inner.room_for_overtaken(1, each));
+                let held = std::iter::from_fn(|| inner.reserve_for_overtaken(1, each));
                 held.collect::<Vec<_>>().len()
             };
             assert_eq!((at_once(100), at_once(256 << 10)), (small, large));

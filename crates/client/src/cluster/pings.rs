@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A ping that takes longer counts as lost.
-const PING_PATIENCE: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most healthy nodes in one round, unless all are requested.
 const NODES_PER_ROUND: usize = 10;
 /// Healthy nodes are pinged for this long after their health was last needed.
@@ -51,7 +51,7 @@ pub(crate) async fn keep_pinging(client: Weak<Inner>) {
         health.compare_reads();
         health.compare_writes(clock.now());
         // A node that is down gets its next ping when the last one times out, so that its return is noticed at once.
-        if health.silent_nodes(clock.now(), 2 * PING_PATIENCE).is_empty() {
+        if health.silent_nodes(clock.now(), 2 * PING_TIMEOUT).is_empty() {
             pause = clock.tick(inner.config.ping_every);
         }
         tokio::select! {
@@ -113,9 +113,9 @@ impl Client {
 
 /// Sends the map's epoch to all data nodes. A missing reply does not affect a node's health; only
 /// the regular pings do.
-pub(crate) async fn tell_all(inner: &Inner) {
+pub(crate) async fn announce_epoch(inner: &Inner) {
     let map = inner.map.load_full();
-    ping_each(inner, &data_nodes(&map), map.epoch, Silent::Untold).await;
+    ping_each(inner, &data_nodes(&map), map.epoch, Silent::Ignored).await;
 }
 
 fn data_nodes(map: &ClusterMap) -> Vec<&Node> {
@@ -137,7 +137,7 @@ enum Silent {
     /// Count it as lost.
     Lost,
     /// Ignore it.
-    Untold,
+    Ignored,
 }
 
 /// Pings the nodes, and records each answer as it arrives.
@@ -159,7 +159,7 @@ async fn ping(inner: &Inner, node: Node, epoch: Epoch) -> (NodeId, Option<PingRe
     let mut client = DataClient::new(inner.dialer.channel(&node.address, Class::Bulk));
     let reply = Box::pin(client.ping(PingRequest { map_epoch: epoch.0 }));
     let answer =
-        inner.host.clock.timeout(PING_PATIENCE, inner.dialer.monitor(&node.address, reply)).await;
+        inner.host.clock.timeout(PING_TIMEOUT, inner.dialer.monitor(&node.address, reply)).await;
     if answer.is_err() {
         inner.dialer.timed_out(&node.address, Class::Bulk);
     }

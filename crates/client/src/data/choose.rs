@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering;
 /// The free space that each disk needs before an extent changes its profile merely to avoid a slow
 /// disk. Copies take twice the space until they are re-encoded, which can take days under heavy
 /// write load.
-const ROOM_TO_STAND_IN: PerMille = 250;
+const FREE_TO_SUBSTITUTE_PER_MILLE: PerMille = 250;
 
 /// The profiles for an extent of a bucket, in order of preference.
 fn profiles(
@@ -62,7 +62,7 @@ fn copies_will_do(small: Option<Profile>, own: Profile) -> bool {
 /// Whether an extent may use `profile` instead of its `own` to avoid a slow disk. The substitute
 /// must have at least as much parity, and the extent must fit in one stripe. A longer extent is
 /// slow anyway, and would be slower as copies.
-fn stands_in(profile: Profile, own: Profile, length: u64) -> bool {
+fn may_substitute(profile: Profile, own: Profile, length: u64) -> bool {
     let is_short = Geometry::for_extent(own, length).stripes() == 1;
     profile == own || (is_short && profile.parity >= own.parity)
 }
@@ -142,9 +142,10 @@ impl Inner {
         let chosen = if tried.is_empty() {
             let slow = self.health.slow_homes();
             let detours: &[Profile] = if slow.is_empty() { &[] } else { &wanted };
-            let mut detours = detours.iter().filter(|&&code| stands_in(code, wanted[0], length));
+            let mut detours =
+                detours.iter().filter(|&&code| may_substitute(code, wanted[0], length));
             let around = detours.find_map(|&profile| {
-                let room = if profile == wanted[0] { 0 } else { ROOM_TO_STAND_IN };
+                let room = if profile == wanted[0] { 0 } else { FREE_TO_SUBSTITUTE_PER_MILLE };
                 let takes = |disk| live(profile, disk) && free(disk) >= room;
                 chooser.choose_around(&slow, id, profile, &takes, &free)
             });
@@ -164,7 +165,7 @@ impl Inner {
         if let Some(group) = chosen {
             return Ok(group.clone());
         }
-        Err(self.given_up(
+        Err(self.placement_failure(
             length,
             "no placement group has enough writable disks; check `ashlar disk ls`",
         ))
@@ -172,12 +173,12 @@ impl Inner {
 
     /// The error for an extent of `length` bytes that could not be placed: `NoSpace` if no open
     /// group has space for it, and otherwise a retryable error.
-    pub(crate) fn given_up(&self, length: u64, why: impl Into<String>) -> Failure {
+    pub(crate) fn placement_failure(&self, length: u64, why: impl Into<String>) -> Failure {
         let map = self.map.load_full();
         let has_room = |group: &PlacementGroup| {
             let bytes = Geometry::for_extent(group.profile, length).shard_bytes();
             let homes = group.profile.slots().filter_map(|slot| group.written(slot));
-            let roomy = homes.filter(|&disk| !self.health.lacks_room(disk, bytes)).count();
+            let roomy = homes.filter(|&disk| !self.health.lacks_space(disk, bytes)).count();
             roomy >= usize::from(group.profile.acks_min())
         };
         if map.groups.values().any(|group| group.open && has_room(group)) {
@@ -198,12 +199,12 @@ fn another<'a>(
 ) -> Option<&'a PlacementGroup> {
     profiles.iter().find_map(|&profile| {
         let untried = chooser.preference(id, profile).filter(|group| !tried.contains(&group.id));
-        liveliest(untried, &|disk| live(profile, disk))
+        most_available(untried, &|disk| live(profile, disk))
     })
 }
 
 /// The first group whose disks are all live, or else the first with enough for a quorum.
-fn liveliest<'a>(
+fn most_available<'a>(
     groups: impl Iterator<Item = &'a PlacementGroup>,
     live: &dyn Fn(DiskId) -> bool,
 ) -> Option<&'a PlacementGroup> {
@@ -255,9 +256,9 @@ mod tests {
     fn only_short_extents_get_another_code_for_a_slow_home_and_one_that_survives_no_less() {
         let (wide, copies) = (Profile::RS_4_2, Profile::RS_1_2);
         let stripe = 4 * u64::from(CELL_BYTES_MAX);
-        assert!(stands_in(copies, wide, stripe) && !stands_in(copies, wide, stripe + 1));
-        assert!(stands_in(wide, wide, stripe + 1));
-        assert!(!stands_in(copies, Profile { data: 8, parity: 3 }, 1));
+        assert!(may_substitute(copies, wide, stripe) && !may_substitute(copies, wide, stripe + 1));
+        assert!(may_substitute(wide, wide, stripe + 1));
+        assert!(!may_substitute(copies, Profile { data: 8, parity: 3 }, 1));
     }
 
     #[test]

@@ -93,7 +93,7 @@ struct Other {
     slot: Slot,
     homes: Vec<Home>,
     /// Whether the shard may also be on a disk that is offline.
-    is_partly_away: bool,
+    is_partly_offline: bool,
 }
 
 impl Other {
@@ -102,8 +102,8 @@ impl Other {
         let places: Vec<DiskId> = group.places(slot).filter(|&disk| map.is_read(disk)).collect();
         let readable = places.iter().filter(|disk| inner.health.is_readable(map, **disk));
         let homes: Vec<Home> = readable.filter_map(|&disk| Home::of(map, disk)).collect();
-        let is_partly_away = homes.len() < places.len();
-        (!places.is_empty()).then_some(Self { slot, homes, is_partly_away })
+        let is_partly_offline = homes.len() < places.len();
+        (!places.is_empty()).then_some(Self { slot, homes, is_partly_offline })
     }
 
     /// Reads `span`. The error holds whether the shard is certainly lost, and the reason.
@@ -114,7 +114,7 @@ impl Other {
         span: &Range<u64>,
     ) -> Result<(Slot, Vec<u8>), (bool, String)> {
         let (mut is_certain, mut why) =
-            (!self.is_partly_away, "the shard's node is offline".to_owned());
+            (!self.is_partly_offline, "the shard's node is offline".to_owned());
         for home in &self.homes {
             let path = ShardPath { disk: home.disk, extent, slot: self.slot };
             match inner.get_shard(home, path, span.clone(), Reader::Background).await {
@@ -182,12 +182,12 @@ impl Inner {
     ) -> Vec<Other> {
         let width = u64::from(column.profile.width());
         let turn = |slot: Slot| (column.extent.counter % width + u64::from(slot.0)) % width;
-        let is_dear =
+        let is_costly =
             |other: &Other| other.homes.first().is_none_or(|home| self.health.is_slow(home.disk));
         let slots = column.profile.slots().filter(|slot| *slot != column.slot);
         let others = slots.filter_map(|slot| Other::of(self, map, group, slot));
         let mut others: Vec<Other> = others.collect();
-        others.sort_by_key(|other| (is_dear(other), turn(other.slot)));
+        others.sort_by_key(|other| (is_costly(other), turn(other.slot)));
         others
     }
 }

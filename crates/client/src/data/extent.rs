@@ -44,10 +44,10 @@ const QUEUED_CELLS: usize = 2;
 /// content until then.
 const UNACCEPTED_STRIPES: u64 = 2;
 /// The interval between checks for stalled slots.
-const LOOK_EVERY: Duration = Duration::from_millis(25);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// A slot must be behind in at least this many checks, however far apart they are. This process may
 /// itself have been paused or slow, and needs several turns to read the replies that have arrived.
-const LOOKS_MIN: u32 = 6;
+const STALL_CHECKS_MIN: u32 = 6;
 
 /// Too few disks have stored the extent.
 #[derive(Debug, thiserror::Error)]
@@ -91,7 +91,7 @@ pub(crate) struct ExtentWriter {
     bucket: BucketId,
     slots: Vec<SlotWriter>,
     answers: FuturesUnordered<BoxFuture<'static, Answer>>,
-    room: Arc<Notify>,
+    queue_space: Arc<Notify>,
     /// The checksum of the complete stripes.
     crc64: u64,
     stripe: u64,
@@ -100,7 +100,7 @@ pub(crate) struct ExtentWriter {
     filled: usize,
     last_error: Option<String>,
     /// The time of the last check for stalled slots.
-    looked: Monotonic,
+    checked_at: Monotonic,
     /// How long enough slots have continuously been making progress.
     others_moved: Duration,
     rerouting: Rerouting,
@@ -152,13 +152,13 @@ impl SlotWriter {
         if self.state == SlotState::Open {
             self.end.get_or_init(|| self.crc);
         }
-        self.comes();
+        self.note_input();
         self.cells = None;
     }
 
     /// Restarts the idle time if the queue is empty, so that time spent waiting for the client is
     /// not blamed on the disk. Called before new input is queued.
-    fn comes(&self) {
+    fn note_input(&self) {
         if self.cells.as_ref().is_some_and(|queue| queue.capacity() == queue.max_capacity()) {
             self.progress.moved();
         }
@@ -184,13 +184,13 @@ impl ExtentWriter {
             bucket,
             slots: Vec::with_capacity(usize::from(group.profile.width())),
             answers: FuturesUnordered::new(),
-            room: Arc::default(),
+            queue_space: Arc::default(),
             crc64: 0,
             stripe: 0,
             begun: None,
             filled: 0,
             last_error: None,
-            looked: now,
+            checked_at: now,
             others_moved: Duration::ZERO,
             rerouting: Rerouting::Never,
             failed_groups: BTreeSet::new(),
@@ -220,7 +220,7 @@ impl ExtentWriter {
             let home = writable
                 .filter(|disk| !avoided.contains(disk))
                 .and_then(|disk| Home::of(&map, disk));
-            let progress = Progress::new(self.inner.host.clock.clone(), self.room.clone());
+            let progress = Progress::new(self.inner.host.clock.clone(), self.queue_space.clone());
             let mut writer = SlotWriter {
                 state: SlotState::Missing,
                 disk,
@@ -275,7 +275,7 @@ impl ExtentWriter {
         let sending = async move {
             let broken_off =
                 |_| Err(ShardError::Broken("the shard upload was cancelled".to_owned()));
-            inner.aside("shard", sending).await.unwrap_or_else(broken_off)
+            inner.run_in_task("shard", sending).await.unwrap_or_else(broken_off)
         };
         writer.abort = Some(self.await_answer(slot, sending));
         writer.cells = Some(cells);
@@ -366,8 +366,8 @@ impl ExtentWriter {
 
     /// Waits until a quorum has accepted the extent, or too few slots are left.
     async fn await_acceptance(&mut self) {
-        while !self.is_accepted() && self.hopeful() >= self.needed() {
-            self.wait_a_moment().await;
+        while !self.is_accepted() && self.remaining() >= self.needed() {
+            self.await_event().await;
             let is_awaited = |&index: &usize| !self.slots[index].progress.is_accepted();
             let suspects: Vec<usize> = (0..self.slots.len()).filter(is_awaited).collect();
             self.give_up_stalled(&suspects);
@@ -455,7 +455,7 @@ impl ExtentWriter {
                 let slot = &self.slots[*index];
                 let queue = slot.cells.as_ref().filter(|_| slot.state == SlotState::Open);
                 let Some(queue) = queue else { return false };
-                slot.comes();
+                slot.note_input();
                 match queue.try_send(cell.clone()) {
                     Err(mpsc::error::TrySendError::Full(_)) => true,
                     // If the queue is closed, the slot's reply gives the reason.
@@ -465,7 +465,7 @@ impl ExtentWriter {
             if waiting.is_empty() {
                 return;
             }
-            self.wait_a_moment().await;
+            self.await_event().await;
             let suspects: Vec<usize> = waiting.iter().map(|(index, _)| *index).collect();
             self.give_up_stalled(&suspects);
         }
@@ -485,19 +485,19 @@ impl ExtentWriter {
             if suspects.is_empty() {
                 return;
             }
-            self.wait_a_moment().await;
+            self.await_event().await;
             self.give_up_stalled(&suspects);
         }
     }
 
     /// Waits for queue space, a reply, or the next check for stalled slots.
-    async fn wait_a_moment(&mut self) {
-        let room = self.room.clone();
-        let tick = self.inner.host.clock.sleep(LOOK_EVERY);
+    async fn await_event(&mut self) {
+        let queue_space = self.queue_space.clone();
+        let tick = self.inner.host.clock.sleep(STALL_CHECK_INTERVAL);
         let answered = tokio::select! {
             biased;
             Some(answer) = self.answers.next() => Some(answer),
-            () = room.notified() => None,
+            () = queue_space.notified() => None,
             () = tick => None,
         };
         if let Some(answer) = answered {
@@ -513,7 +513,7 @@ impl ExtentWriter {
     }
 
     /// The number of slots that have not been given up.
-    fn hopeful(&self) -> usize {
+    fn remaining(&self) -> usize {
         self.slots.iter().filter(|slot| slot.state != SlotState::Missing).count()
     }
 
@@ -522,7 +522,7 @@ impl ExtentWriter {
     }
 
     fn check_left(&self, floor: usize) -> Result<(), ExtentFailed> {
-        if self.hopeful() < floor { Err(self.failed()) } else { Ok(()) }
+        if self.remaining() < floor { Err(self.failed()) } else { Ok(()) }
     }
 
     fn take_answer(&mut self, (index, answer): Answer) {
@@ -585,10 +585,11 @@ impl ExtentWriter {
             suspects.iter().copied().filter(|&index| self.idle(index) > minimum).collect();
         let timeout =
             |percent| if waiting.is_empty() { minimum } else { self.stall_timeout(percent) };
-        let verb = self.inner.config.patience;
+        let request_timeout = self.inner.config.patience;
         // Cap the timeout: a disk that had slow samples and then acknowledges nothing never
         // produces faster ones.
-        let (mut stall_after, very_long) = (timeout(90).min(verb), timeout(99).max(verb));
+        let (mut stall_after, very_long) =
+            (timeout(90).min(request_timeout), timeout(99).max(request_timeout));
         if stall_after > minimum && self.are_silent(&waiting, 2 * minimum) {
             // Slow disks do not explain unanswered pings.
             stall_after = minimum;
@@ -603,12 +604,12 @@ impl ExtentWriter {
             self.inner.pings_wanted.store(true, Ordering::Relaxed);
         }
         // Once the quorum is lost, the extent only has to stay readable.
-        let hopeful = self.hopeful();
-        let enough = if hopeful >= self.needed() { self.needed() } else { self.readable() };
-        let moving = hopeful - stalled.len();
+        let remaining = self.remaining();
+        let enough = if remaining >= self.needed() { self.needed() } else { self.readable() };
+        let moving = remaining - stalled.len();
         let avoid = (moving < enough).then(|| self.avoidable(&stalled)).flatten();
         let enough_move = (moving >= enough || avoid.is_some()) && !self.is_common_pause(suspects);
-        self.look(enough_move, stall_after / LOOKS_MIN);
+        self.update_stall_times(enough_move, stall_after / STALL_CHECKS_MIN);
         let map = self.inner.map.load_full();
         let is_down = |index: usize| {
             let disk = self.slots[index].disk;
@@ -618,14 +619,14 @@ impl ExtentWriter {
         // `late` counts observed time only, so that after a pause of this process the pending
         // replies are read first.
         let is_late = |index: usize| self.slots[index].late >= stall_after;
-        let is_hopeless = |&index: &usize| {
+        let should_give_up = |&index: &usize| {
             is_down(index)
                 || (is_late(index)
                     && (others_move || self.idle(index) > very_long || self.inner.is_overdue()))
         };
-        let hopeless: Vec<usize> = stalled.iter().copied().filter(is_hopeless).collect();
-        hopeless.into_iter().for_each(|index| self.give_up(index));
-        if let Some(avoid) = avoid.filter(|_| self.hopeful() < self.needed()) {
+        let given_up: Vec<usize> = stalled.iter().copied().filter(should_give_up).collect();
+        given_up.into_iter().for_each(|index| self.give_up(index));
+        if let Some(avoid) = avoid.filter(|_| self.remaining() < self.needed()) {
             self.avoid = avoid;
         }
     }
@@ -662,7 +663,7 @@ impl ExtentWriter {
             self.inner.refresh_busy(disk);
             paused += usize::from(self.inner.is_reported_stalled(disk));
         }
-        paused > 1 && self.hopeful() - paused < self.readable()
+        paused > 1 && self.remaining() - paused < self.readable()
     }
 
     /// The disks to avoid because of the `stalled` slots, if the write may move and another group can do without them. At first a
@@ -670,7 +671,7 @@ impl ExtentWriter {
     fn avoidable(&self, stalled: &[usize]) -> Option<BTreeSet<DiskId>> {
         let (map, now) = (self.inner.map.load(), self.inner.host.clock.now());
         let silent = self.inner.health.silent_nodes(now, self.inner.config.stall_after_min);
-        let stays_readable = self.hopeful() - stalled.len() >= self.readable();
+        let stays_readable = self.remaining() - stalled.len() >= self.readable();
         let may_move = match self.rerouting {
             Rerouting::Never => false,
             Rerouting::StalledDisks if stays_readable => true,
@@ -724,9 +725,9 @@ impl ExtentWriter {
     /// Updates how long each slot has been idle, and how long enough slots have progressed. After a
     /// common pause, the last slot to resume is thus not considered slower than the others. The
     /// time since the last check counts as at most `counted_max`.
-    fn look(&mut self, enough_move: bool, counted_max: Duration) {
+    fn update_stall_times(&mut self, enough_move: bool, counted_max: Duration) {
         let now = self.inner.host.clock.now();
-        let since = now - std::mem::replace(&mut self.looked, now);
+        let since = now - std::mem::replace(&mut self.checked_at, now);
         let counted = since.min(counted_max);
         self.others_moved = if enough_move { self.others_moved + counted } else { Duration::ZERO };
         for slot in &mut self.slots {
@@ -773,7 +774,7 @@ impl ExtentWriter {
             if open.is_empty() {
                 return Ok(());
             }
-            self.wait_a_moment().await;
+            self.await_event().await;
             self.give_up_stalled(&open);
         }
     }
@@ -797,7 +798,7 @@ impl ExtentWriter {
         self.geometry = sealed;
         self.await_acks(self.readable()).await?;
         if self.acked() < self.needed() {
-            return Ok(Sealed::Short(self.named(self.unacked()), self.failed()));
+            return Ok(Sealed::Short(self.descriptor(self.unacked()), self.failed()));
         }
         Ok(Sealed::Safe(self.stored()))
     }
@@ -817,10 +818,10 @@ impl ExtentWriter {
         if !missing.is_empty() {
             metrics::counter!("ashlar_client_short_extents_total").increment(1);
         }
-        self.named(missing)
+        self.descriptor(missing)
     }
 
-    fn named(&self, missing: SlotSet) -> Extent {
+    fn descriptor(&self, missing: SlotSet) -> Extent {
         Extent {
             id: self.id,
             pg: self.group.id,
@@ -836,7 +837,7 @@ impl ExtentWriter {
     /// The descriptor for abandoning the extent. It lists no slot as missing, because any shard may
     /// have been stored.
     pub(crate) fn as_abandoned(&self) -> Extent {
-        self.named(SlotSet::EMPTY)
+        self.descriptor(SlotSet::EMPTY)
     }
 }
 

@@ -203,7 +203,7 @@ impl ObjectReader {
                 Ok(window) if is_first => {
                     self.fetches.push_back(fetch(inner.clone(), window).boxed());
                 }
-                Ok(window) => self.fetches.push_back(fetch_aside(&inner, window).boxed()),
+                Ok(window) => self.fetches.push_back(fetch_in_task(&inner, window).boxed()),
                 Err(failure) => {
                     self.fetches.push_back(std::future::ready(Err(failure)).boxed());
                     break;
@@ -258,8 +258,8 @@ async fn fetch(inner: Arc<Inner>, window: Window) -> Fetched {
 
 /// Like `fetch`, in a separate task. Otherwise a slow client would leave the fetch unpolled, the
 /// delay would be attributed to the disks, and their reads would be hedged.
-fn fetch_aside(inner: &Arc<Inner>, window: Window) -> impl Future<Output = Fetched> + use<> {
-    let part = inner.aside("window", fetch(inner.clone(), window));
+fn fetch_in_task(inner: &Arc<Inner>, window: Window) -> impl Future<Output = Fetched> + use<> {
+    let part = inner.run_in_task("window", fetch(inner.clone(), window));
     let broken_off = |_| Err(Failure::unavailable("the read was cancelled"));
     part.map(move |part| part.unwrap_or_else(broken_off))
 }

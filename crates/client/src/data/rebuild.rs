@@ -109,7 +109,7 @@ impl Client {
         // Route by the owner's key, not by where the entry was listed. After a split, that range
         // might reject the command for ever.
         let MissingExtent { extent, owner } = missing;
-        match self.0.execute_duty(owner.at(), RangeOp::Repaired { extent, slots }).await {
+        match self.0.execute_idempotent(owner.at(), RangeOp::Repaired { extent, slots }).await {
             Ok(_) => Ok(true),
             Err(Failure::Refused(Refusal::NotMissing)) => Ok(false),
             Err(failure) => Err(failure),
@@ -178,7 +178,7 @@ impl Inner {
             group.map(|group| writable_homes(self, &map, group, extent.missing, shard_bytes));
         let disks = homes.into_iter().flatten().map(|(_, home)| home.disk);
         let disks: Vec<DiskId> = disks.collect();
-        self.let_clients_go_first(&disks, shard_bytes).await
+        self.throttle_background(&disks, shard_bytes).await
     }
 
     /// Reads the extent and feeds the columns. Returns the expected checksum of each. On failure

@@ -89,13 +89,13 @@ pub(crate) struct Progress {
     /// See [`Progress::is_accepted`].
     is_accepted: AtomicBool,
     /// Notified on progress, when the queue may have space for another cell.
-    room: Arc<Notify>,
+    queue_space: Arc<Notify>,
 }
 
 impl Progress {
-    pub(crate) fn new(clock: Arc<dyn Clock>, room: Arc<Notify>) -> Arc<Self> {
+    pub(crate) fn new(clock: Arc<dyn Clock>, queue_space: Arc<Notify>) -> Arc<Self> {
         let (moved_us, is_accepted) = (AtomicU64::new(0), AtomicBool::new(false));
-        let progress = Self { clock, moved_us, is_accepted, room };
+        let progress = Self { clock, moved_us, is_accepted, queue_space };
         progress.moved();
         Arc::new(progress)
     }
@@ -106,7 +106,7 @@ impl Progress {
 
     pub(crate) fn moved(&self) {
         self.moved_us.store(self.now_us(), Ordering::Relaxed);
-        self.room.notify_one();
+        self.queue_space.notify_one();
     }
 
     fn accept(&self) {

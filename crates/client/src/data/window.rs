@@ -80,7 +80,7 @@ impl Inner {
         if reads.is_empty() {
             return;
         }
-        let Some(memory) = self.room_for_overtaken(reads.len(), each) else { return };
+        let Some(memory) = self.reserve_for_overtaken(reads.len(), each) else { return };
         let clock = self.host.clock.clone();
         let work = Box::pin(async move {
             // By this time the latency of every read has been recorded.

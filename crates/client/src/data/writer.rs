@@ -46,7 +46,7 @@ const MEMORY_BYTES_MAX: u64 = 5 << 20;
 /// A write fails after this many extent failures without a successful extent in between.
 const FAILURES_MAX: u32 = 4;
 /// How long to wait for a newer map after an extent has failed.
-const MAP_PATIENCE: Duration = Duration::from_millis(100);
+const NEWER_MAP_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Writes the content of one object or part to the data nodes.
 #[must_use = "content that is not finished is abandoned"]
@@ -61,7 +61,7 @@ pub struct ObjectWriter {
     extent: Option<Run>,
     /// Every extent that was begun and is not in `content`. These are abandoned when the writer
     /// finishes or is dropped.
-    unnamed: BTreeMap<ExtentId, Extent>,
+    unreferenced: BTreeMap<ExtentId, Extent>,
     /// Failures since the last successful extent.
     failures: u32,
     failed_groups: BTreeSet<PgId>,
@@ -120,7 +120,7 @@ impl Client {
             content: Content::default(),
             tail: BytesMut::new(),
             extent: None,
-            unnamed: BTreeMap::new(),
+            unreferenced: BTreeMap::new(),
             failures: 0,
             failed_groups: BTreeSet::new(),
             avoided: BTreeSet::new(),
@@ -188,7 +188,7 @@ impl ObjectWriter {
     async fn interrupt(&mut self) -> Result<Vec<Bytes>, Failure> {
         let Some(run) = self.extent.take() else { return Ok(Vec::new()) };
         if let Some(id) = run.writer.id_if_unsent() {
-            self.unnamed.remove(&id);
+            self.unreferenced.remove(&id);
         }
         self.leave(run).await
     }
@@ -272,7 +272,7 @@ impl ObjectWriter {
     fn extent_in(&mut self, group: PlacementGroup, id: ExtentId, length: u64) -> ExtentWriter {
         let writer =
             ExtentWriter::new(self.inner.clone(), group, id, self.bucket, length, &self.avoided);
-        self.unnamed.insert(id, writer.as_abandoned());
+        self.unreferenced.insert(id, writer.as_abandoned());
         writer
     }
 
@@ -286,7 +286,7 @@ impl ObjectWriter {
         let (id, inner) = (self.next_extent(), self.inner.clone());
         let shard_bytes = Geometry::for_extent(profile, source.length).shard_bytes();
         let whole_group = || whole_group(&inner, id, profile, shard_bytes);
-        let mut turn = inner.let_clients_go_first(&whole_group()?.homes, shard_bytes).await;
+        let mut turn = inner.throttle_background(&whole_group()?.homes, shard_bytes).await;
         // Choose again, because the map or disk health may have changed during the wait.
         let writer = self.extent_in(whole_group()?, id, source.length);
         let sends = |bytes: u64| turn.sends(bytes.div_ceil(u64::from(profile.data)));
@@ -297,7 +297,7 @@ impl ObjectWriter {
                 return Err(Failure::unavailable(failed.to_string()));
             }
         };
-        self.name_copy(copied)
+        self.append_copy(copied)
     }
 
     /// Like [`Self::copy_from`], for content in memory.
@@ -309,21 +309,21 @@ impl ObjectWriter {
         let (id, inner, length) = (self.next_extent(), self.inner.clone(), self.length);
         let shard_bytes = Geometry::for_extent(profile, length).shard_bytes();
         let whole_group = || whole_group(&inner, id, profile, shard_bytes);
-        let mut turn = inner.let_clients_go_first(&whole_group()?.homes, shard_bytes).await;
+        let mut turn = inner.throttle_background(&whole_group()?.homes, shard_bytes).await;
         let mut writer = self.extent_in(whole_group()?, id, length);
         turn.sends(shard_bytes);
         let unavailable = |failed: ExtentFailed| Failure::unavailable(failed.to_string());
         writer.write(&mut bytes).await.map_err(unavailable)?;
         let copied = writer.finish().await.map_err(unavailable)?;
-        self.name_copy(copied)
+        self.append_copy(copied)
     }
 
-    fn name_copy(&mut self, copied: Extent) -> Result<(), Failure> {
+    fn append_copy(&mut self, copied: Extent) -> Result<(), Failure> {
         if !copied.missing.is_empty() {
             return Err(Failure::unavailable("a disk failed while the copy was being written"));
         }
         self.written = copied.length;
-        self.name(copied);
+        self.append(copied);
         Ok(())
     }
 
@@ -377,7 +377,7 @@ impl ObjectWriter {
             let failed = match end {
                 Ok(()) => match writer.finish().await {
                     Ok(extent) => {
-                        self.ended_well(extent);
+                        self.note_success(extent);
                         return Ok(());
                     }
                     Err(failed) => failed,
@@ -404,7 +404,7 @@ impl ObjectWriter {
         let length = writer.length();
         match writer.seal().await {
             Ok(Sealed::Safe(extent)) => {
-                self.ended_well(extent);
+                self.note_success(extent);
                 Ok(())
             }
             Ok(Sealed::Short(extent, failed)) => {
@@ -412,7 +412,7 @@ impl ObjectWriter {
                 self.after_failure(length, failed).await?;
                 self.rewrite(&extent).await
             }
-            Err(failed) => Err(self.inner.given_up(length, failed.to_string())),
+            Err(failed) => Err(self.inner.placement_failure(length, failed.to_string())),
         }
     }
 
@@ -422,7 +422,7 @@ impl ObjectWriter {
             let writer = self.open_extent(short.length).await?;
             match copy(&self.inner, short, writer, |_| ()).await {
                 Ok(extent) => {
-                    self.name(extent);
+                    self.append(extent);
                     return Ok(());
                 }
                 Err(CopyFailed::Source(failure)) => {
@@ -440,7 +440,7 @@ impl ObjectWriter {
         self.failed_groups.insert(failed.group);
         self.failures += 1;
         if self.failures >= FAILURES_MAX || self.inner.is_overdue() {
-            return Err(self.inner.given_up(length, failed.to_string()));
+            return Err(self.inner.placement_failure(length, failed.to_string()));
         }
         metrics::counter!("ashlar_client_rewritten_extents_total").increment(1);
         tracing::info!(%failed, "retrying an extent write in another placement group");
@@ -449,22 +449,22 @@ impl ObjectWriter {
             return Ok(());
         }
         let epoch = self.inner.map.load().epoch;
-        self.inner.map_where(MAP_PATIENCE, |map| map.epoch > epoch).await;
+        self.inner.map_where(NEWER_MAP_TIMEOUT, |map| map.epoch > epoch).await;
         if self.failures + 1 == FAILURES_MAX {
             self.inner.host.clock.sleep(self.inner.config.ping_every).await;
         }
         Ok(())
     }
 
-    fn ended_well(&mut self, extent: Extent) {
+    fn note_success(&mut self, extent: Extent) {
         (self.failures, self.failed_groups) = (0, BTreeSet::new());
         self.avoided.clear();
-        self.name(extent);
+        self.append(extent);
     }
 
-    fn name(&mut self, extent: Extent) {
+    fn append(&mut self, extent: Extent) {
         note_progress();
-        self.unnamed.remove(&extent.id);
+        self.unreferenced.remove(&extent.id);
         self.content.extents.push(extent);
     }
 
@@ -482,14 +482,14 @@ impl ObjectWriter {
         let mut content = std::mem::take(&mut self.content);
         content.tail = self.tail.split().freeze();
         let seq = self.seq.take().expect("a writer has its seq until it is finished");
-        self.abandon_unnamed(&seq);
+        self.abandon_unreferenced(&seq);
         let ticket = Ticket::new(self.inner.clone(), seq, self.bucket, content.clone());
         Ok((content, ticket))
     }
 
     /// Abandons the failed extents under a separate seq.
-    fn abandon_unnamed(&mut self, seq: &OpenSeq) {
-        let extents: Vec<Extent> = std::mem::take(&mut self.unnamed).into_values().collect();
+    fn abandon_unreferenced(&mut self, seq: &OpenSeq) {
+        let extents: Vec<Extent> = std::mem::take(&mut self.unreferenced).into_values().collect();
         if !extents.is_empty() {
             let content = Content { extents, tail: Bytes::new() };
             drop(Ticket::new(self.inner.clone(), seq.session.open_seq(), self.bucket, content));
@@ -507,11 +507,11 @@ impl Drop for ObjectWriter {
             self.memory.split(all).into_iter().for_each(OwnedSemaphorePermit::forget);
         }
         let is_sent = self.written == self.length && self.failures == 0;
-        if is_sent && !self.unnamed.is_empty() && bug!("sent-and-not-abandoned") {
-            self.unnamed.clear();
+        if is_sent && !self.unreferenced.is_empty() && bug!("sent-and-not-abandoned") {
+            self.unreferenced.clear();
         }
         let mut content = std::mem::take(&mut self.content);
-        content.extents.extend(std::mem::take(&mut self.unnamed).into_values());
+        content.extents.extend(std::mem::take(&mut self.unreferenced).into_values());
         drop(Ticket::new(self.inner.clone(), seq, self.bucket, content));
     }
 }

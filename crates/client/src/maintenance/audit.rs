@@ -25,9 +25,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The timeout for a gateway's list of sessions, and for a stored audit report.
-const SESSIONS_PATIENCE: Duration = Duration::from_secs(2);
+const SESSIONS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a data node to scan the index of a disk.
-const INVENTORY_PATIENCE: Duration = Duration::from_secs(60);
+const INVENTORY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The digests of a large disk exceed tonic's default limit of 4 MiB.
 const INVENTORY_BYTES_MAX: usize = 256 << 20;
 
@@ -107,9 +107,9 @@ impl Client {
         let (clock, request) = (&self.0.host.clock, AuditMessage { body: body.into() });
         let response = match call {
             AuditCall::Scan => clock.timeout(SCAN_TIMEOUT, node.scan(request)).await,
-            AuditCall::Census => clock.timeout(INVENTORY_PATIENCE, node.census(request)).await,
+            AuditCall::Census => clock.timeout(INVENTORY_TIMEOUT, node.census(request)).await,
             AuditCall::Checkpoint => {
-                clock.timeout(INVENTORY_PATIENCE, node.checkpoint(request)).await
+                clock.timeout(INVENTORY_TIMEOUT, node.checkpoint(request)).await
             }
         };
         match response.map_err(|late| late.to_string())? {
@@ -191,7 +191,7 @@ impl Client {
     pub async fn sessions_of(&self, address: &str) -> Result<SessionsInUse, String> {
         let mut gateway = GatewayClient::new(self.0.dialer.channel(address, Class::Metadata));
         let asked = gateway.sessions(SessionsRequest {});
-        let answer = self.0.host.clock.timeout(SESSIONS_PATIENCE, asked).await;
+        let answer = self.0.host.clock.timeout(SESSIONS_TIMEOUT, asked).await;
         let reply =
             answer.map_err(|late| late.to_string())?.map_err(|status| status.to_string())?;
         let reply = reply.into_inner();
@@ -239,7 +239,7 @@ impl Client {
             .max_decoding_message_size(INVENTORY_BYTES_MAX)
             .max_encoding_message_size(INVENTORY_BYTES_MAX);
         let asked = data.inventory(InventoryRequest { body: encode(query).into() });
-        let answer = self.0.host.clock.timeout(INVENTORY_PATIENCE, asked).await;
+        let answer = self.0.host.clock.timeout(INVENTORY_TIMEOUT, asked).await;
         let reply = answer
             .map_err(|late| late.to_string())?
             .map_err(|status| status.message().to_owned())?;
@@ -249,7 +249,7 @@ impl Client {
     /// Reports lost shards of an extent to the range that references it.
     pub async fn mark_lost(&self, lost: MarkLost) -> Result<LossAnswer, Failure> {
         let at = lost.owner.at().clone();
-        match self.0.execute_duty(&at, RangeOp::MarkLost(Box::new(lost))).await {
+        match self.0.execute_idempotent(&at, RangeOp::MarkLost(Box::new(lost))).await {
             Ok(_) => Ok(LossAnswer::Missing),
             Err(Failure::Refused(Refusal::TooFewLeft)) => Ok(LossAnswer::TooFewLeft),
             Err(Failure::Refused(Refusal::ExtentChanged)) => Ok(LossAnswer::Changed),
@@ -259,7 +259,7 @@ impl Client {
 
     /// Adds unreferenced extents to the garbage queue of the range that holds `at`.
     pub async fn queue_orphans(&self, at: &KeyPoint, orphans: Vec<Orphan>) -> Result<(), Failure> {
-        self.0.execute_duty(at, RangeOp::QueueOrphans { orphans }).await.map(drop)
+        self.0.execute_idempotent(at, RangeOp::QueueOrphans { orphans }).await.map(drop)
     }
 
     /// The encoded report of another node's last audit; `None` if it has run none.
@@ -275,7 +275,7 @@ impl Client {
         let mut other = OperatorClient::new(self.0.dialer.channel(address, Class::Metadata))
             .max_decoding_message_size(INVENTORY_BYTES_MAX);
         let asked = other.audit(AuditRequest { age_ms_max: 0, own: true });
-        let answer = self.0.host.clock.timeout(SESSIONS_PATIENCE, asked).await;
+        let answer = self.0.host.clock.timeout(SESSIONS_TIMEOUT, asked).await;
         let reply =
             answer.map_err(|late| late.to_string())?.map_err(|status| status.to_string())?;
         let header = reply.metadata().get(Self::AUDIT_FINGERPRINT_HEADER);

@@ -18,10 +18,10 @@ use ashlar_wire::proto::{CollectRequest, OpenReadsReply, OpenReadsRequest};
 use std::time::Duration;
 
 /// The timeout for a gateway's report of its open reads.
-const OPEN_READS_PATIENCE: Duration = Duration::from_secs(2);
+const OPEN_READS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a deletion request. The data node queries the range and then commits a batch of
 /// tombstones.
-const COLLECT_PATIENCE: Duration = Duration::from_secs(30);
+const COLLECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A page of a range's garbage queue.
 #[derive(Debug, Clone)]
@@ -99,7 +99,7 @@ impl Client {
     pub async fn reads_of(&self, address: &str) -> Result<GatewayReads, String> {
         let mut gateway = GatewayClient::new(self.0.dialer.channel(address, Class::Metadata));
         let asked = gateway.open_reads(OpenReadsRequest {});
-        let answer = self.0.host.clock.timeout(OPEN_READS_PATIENCE, asked).await;
+        let answer = self.0.host.clock.timeout(OPEN_READS_TIMEOUT, asked).await;
         let reply =
             answer.map_err(|late| late.to_string())?.map_err(|status| status.to_string())?;
         Ok(GatewayReads::of(reply.into_inner()))
@@ -109,7 +109,7 @@ impl Client {
     pub async fn pins_of(&self, address: &str) -> Result<(GatewayReads, Vec<ExtentId>), String> {
         let mut gateway = DownloadsClient::new(self.0.dialer.channel(address, Class::Metadata));
         let asked = gateway.pins(OpenReadsRequest {});
-        let answer = self.0.host.clock.timeout(OPEN_READS_PATIENCE, asked).await;
+        let answer = self.0.host.clock.timeout(OPEN_READS_TIMEOUT, asked).await;
         let reply = match answer.map_err(|late| late.to_string())? {
             Ok(reply) => reply.into_inner(),
             Err(status) if status.code() == tonic::Code::Unimplemented => {
@@ -142,7 +142,7 @@ impl Client {
         let body = encode(&CollectShards { at: at.clone(), shards }).into();
         let mut data = DataClient::new(self.0.dialer.channel(&address, Class::Bulk));
         let asked = data.collect(CollectRequest { body });
-        let answer = self.0.host.clock.timeout(COLLECT_PATIENCE, asked).await;
+        let answer = self.0.host.clock.timeout(COLLECT_TIMEOUT, asked).await;
         let reply =
             answer.map_err(|late| late.to_string())?.map_err(|status| status.to_string())?;
         let collected: ShardsCollected =
@@ -159,6 +159,6 @@ impl Client {
     /// Removes extents whose shards have all been deleted from the garbage queue of the range that
     /// holds `at`.
     pub async fn collected(&self, at: &KeyPoint, extents: Vec<ExtentId>) -> Result<(), Failure> {
-        self.0.execute_duty(at, RangeOp::CollectDone { extents }).await.map(drop)
+        self.0.execute_idempotent(at, RangeOp::CollectDone { extents }).await.map(drop)
     }
 }

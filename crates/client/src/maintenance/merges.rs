@@ -56,21 +56,21 @@ impl Client {
         let end = Some(&own.interval.start);
         let left = ranges.iter().filter(is_held).find(|left| left.interval.end.as_ref() == end);
         let left = left.ok_or(Failure::Refused(Refusal::NotNeighbours))?;
-        let heir = self.merge_state(&left.interval.start).await?;
-        if heir.apply_version < MERGE_VERSIONS.ranges {
+        let neighbour = self.merge_state(&left.interval.start).await?;
+        if neighbour.apply_version < MERGE_VERSIONS.ranges {
             return Err(Failure::Refused(Refusal::Unsupported));
         }
-        if !heir.can_join {
+        if !neighbour.can_join {
             return Err(Failure::Refused(Refusal::Splitting));
         }
         let mut op = RangeOp::End(id);
-        if with_rows && heir.apply_version >= SCALE_VERSIONS.ranges {
+        if with_rows && neighbour.apply_version >= SCALE_VERSIONS.ranges {
             let state = self.merge_state(&own.interval.start).await?;
             if state.in_use.is_some() && state.apply_version >= SCALE_VERSIONS.ranges {
                 op = RangeOp::EndWithRows(id);
             }
         }
-        let (applied, _) = self.0.execute_duty(&own.interval.start, op).await?;
+        let (applied, _) = self.0.execute_idempotent(&own.interval.start, op).await?;
         // The range has ended even if this command fails (C7). Its leader also reports the end
         // until the root has recorded it.
         if let Applied::Ended(estate) = applied

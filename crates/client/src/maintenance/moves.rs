@@ -26,9 +26,9 @@ use tokio::sync::{Notify, mpsc};
 /// A disk with less free space receives no slots, because they would soon have to move again.
 pub const ROOM_FOR_MOVES_PER_MILLE: u16 = 50;
 /// The timeout for a page of a shard list. The data node may have to wait for open writes first.
-const LIST_PATIENCE: Duration = Duration::from_secs(15);
+const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for sending one shard: about 1 MB/s for the largest.
-const HAND_PATIENCE: Duration = Duration::from_secs(60);
+const SEND_SHARD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of pieces of a shard that are queued for the connection.
 const QUEUED_PIECES: usize = 2;
 /// The pause before resending a command whose outcome is unknown.
@@ -49,7 +49,7 @@ impl Client {
 
     /// Pings all data nodes, which tells them this client's map epoch.
     pub async fn tell_epoch(&self) {
-        crate::cluster::pings::tell_all(&self.0).await;
+        crate::cluster::pings::announce_epoch(&self.0).await;
     }
 
     /// When the disk was last reported as in service. `None` if that has not happened since this
@@ -116,7 +116,7 @@ impl Client {
         let home = home.ok_or_else(|| format!("disk {} is not in the cluster map", ask.disk))?;
         let mut data = DataClient::new(self.0.dialer.channel(&home.address, Class::Bulk));
         let asked = data.list_shards(ListShardsRequest { body: encode(&ask).into() });
-        let answer = self.0.host.clock.timeout(LIST_PATIENCE, asked).await;
+        let answer = self.0.host.clock.timeout(LIST_TIMEOUT, asked).await;
         let reply =
             answer.map_err(|late| late.to_string())?.map_err(|status| status.to_string())?;
         decode(&reply.into_inner().body).map_err(|error| error.to_string())
@@ -197,7 +197,7 @@ impl Client {
         // The slot's current disk already holds most of its data. Any other disk needs space for
         // all of it, or the slot would have to move again.
         let takes = |disk| {
-            self.takes_moves(disk) && (is_home(disk) || !health.lacks_room(disk, slot_bytes))
+            self.takes_moves(disk) && (is_home(disk) || !health.lacks_space(disk, slot_bytes))
         };
         let place = ashlar_placement::elsewhere(&map, step.group, step.slot, &takes);
         place.ok_or_else(|| {
@@ -221,7 +221,7 @@ impl Client {
             return Err(ShardError::Unreachable(why));
         };
         let yields = (!is_urgent).then_some(path.disk);
-        let mut turn = self.0.let_clients_go_first(yields.as_slice(), facts.length).await;
+        let mut turn = self.0.throttle_background(yields.as_slice(), facts.length).await;
         let (pieces, queue) = mpsc::channel(QUEUED_PIECES);
         let clock = &self.0.host.clock;
         let (end, progress) =
@@ -242,7 +242,7 @@ impl Client {
         let crc_follows = ShardCrc::InTrailer(progress);
         let storing = self.0.put_shard(&home, path, facts, crc_follows, body.boxed());
         let both = async { futures::try_join!(sending, storing) };
-        let ended = clock.timeout(HAND_PATIENCE, both).await;
+        let ended = clock.timeout(SEND_SHARD_TIMEOUT, both).await;
         match ended.map_err(|late| ShardError::Broken(format!("no response: {late}")))?? {
             ((), found) if found == crc => Ok(()),
             _ => Err(ShardError::Broken(

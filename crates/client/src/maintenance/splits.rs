@@ -31,7 +31,7 @@ impl Client {
             return Err(Failure::other_answer("the reservation of a range's id"));
         };
         let split = SplitAt { child, at: at.clone() };
-        self.0.execute_duty(at, RangeOp::PrepareSplit(split)).await?;
+        self.0.execute_idempotent(at, RangeOp::PrepareSplit(split)).await?;
         Ok(child)
     }
 

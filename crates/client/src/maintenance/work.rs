@@ -11,7 +11,7 @@ use bytes::Bytes;
 use std::time::Duration;
 
 /// The timeout for a node's list of jobs.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Client {
     /// The current pauses. Requires a root apply version that supports them.
@@ -64,7 +64,7 @@ impl Client {
     pub async fn jobs_of(&self, address: &str) -> Result<Bytes, String> {
         let mut other = OperatorClient::new(self.0.dialer.channel(address, Class::Metadata));
         let asked = other.jobs(JobsRequest { own: true });
-        let answer = self.0.host.clock.timeout(ANSWER_PATIENCE, asked).await;
+        let answer = self.0.host.clock.timeout(ANSWER_TIMEOUT, asked).await;
         let reply =
             answer.map_err(|late| late.to_string())?.map_err(|status| status.to_string())?;
         Ok(reply.into_inner().body)

@@ -5,7 +5,7 @@
 use super::buckets::{MISS_WAIT, PAGE_BUCKETS};
 use crate::cluster::deadline::note_progress;
 use crate::cluster::inner::Inner;
-use crate::state::bucket_cache::REMEMBERED_FOR;
+use crate::state::bucket_cache::CACHED_FOR;
 use crate::{Client, Failure};
 use ashlar_types::identity::account_of_owner;
 use ashlar_types::journal::{BucketChanges, BucketEntry, JournalAnswer, JournalQuery};
@@ -141,7 +141,7 @@ impl Inner {
             return Ok(None);
         };
         let arrived = clock.now();
-        let is_stale = || self.bucket_mirror.lock().confirmed + REMEMBERED_FOR <= arrived;
+        let is_stale = || self.bucket_mirror.lock().confirmed + CACHED_FOR <= arrived;
         if is_stale() {
             let turn = {
                 let wait = self.wait();

@@ -133,7 +133,7 @@ impl Inner {
     /// Resolves a bucket epoch mismatch with the range of `at`, which has the epoch `known`. Reads
     /// the bucket from the root, and updates the range if its row is older. Returns the epoch to
     /// retry with, or `None` if the bucket is deleted or being deleted.
-    pub(crate) async fn agree_on_bucket(
+    pub(crate) async fn reconcile_bucket(
         &self,
         at: &KeyPoint,
         known: Option<Epoch>,
@@ -146,7 +146,7 @@ impl Inner {
         }
         let epoch = bucket.row.epoch;
         if known.is_none_or(|known| known < epoch) {
-            self.execute_duty(at, RangeOp::SetBucket(bucket.row)).await?;
+            self.execute_idempotent(at, RangeOp::SetBucket(bucket.row)).await?;
         }
         Ok(Some(epoch))
     }

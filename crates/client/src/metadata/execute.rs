@@ -26,7 +26,7 @@ use std::time::Duration;
 
 /// The most times that one command is retried after a bucket epoch mismatch. More would indicate a
 /// conflict, not an ordinary change.
-const BUCKET_AGREEMENTS_MAX: u32 = 4;
+const BUCKET_RETRIES_MAX: u32 = 4;
 
 /// Permits the one command that may reference the extents of an [`crate::ObjectWriter`], and holds
 /// its session and seq. Dropping an unused ticket abandons the extents.
@@ -237,7 +237,7 @@ impl Inner {
 
     /// Executes an idempotent command, which needs no session. Also returns the descriptor of the
     /// range that applied it.
-    pub(crate) fn execute_duty<'a>(
+    pub(crate) fn execute_idempotent<'a>(
         &'a self,
         at: &'a KeyPoint,
         op: RangeOp,
@@ -361,7 +361,7 @@ impl Client {
         Box::pin(async move {
             let inner = &*self.0;
             let mut attempt = Attempt::new(inner);
-            let (mut agreements, mut had_no_room) = (0, false);
+            let (mut bucket_retries, mut was_over_quota) = (0, false);
             let (mut cancelled_for, mut frozen_since) = (None, None);
             loop {
                 let claim = guard
@@ -413,14 +413,14 @@ impl Client {
                     }
                     // The range does not record this rejection, so an earlier send may still arrive
                     // and be applied (C7).
-                    Refusal::BucketEpoch { .. } if agreements == BUCKET_AGREEMENTS_MAX => {
+                    Refusal::BucketEpoch { .. } if bucket_retries == BUCKET_RETRIES_MAX => {
                         return Err(attempt.give_up(
                             "the bucket changed repeatedly during the request".to_owned(),
                         ));
                     }
                     Refusal::BucketEpoch { known } => {
-                        agreements += 1;
-                        let agreed = inner.agree_on_bucket(at, known).await;
+                        bucket_retries += 1;
+                        let agreed = inner.reconcile_bucket(at, known).await;
                         match agreed.map_err(|failure| attempt.give_up(failure.to_string()))? {
                             Some(epoch) => op.set_bucket_epoch(epoch),
                             None if attempt.maybe_received => {
@@ -435,8 +435,8 @@ impl Client {
                     // extents.
                     Refusal::NoRoom { growth, lacking } => {
                         let needed = (growth, lacking);
-                        let found = inner.find_room(at, needed, sent, !had_no_room).await;
-                        had_no_room = true;
+                        let found = inner.acquire_quota(at, needed, sent, !was_over_quota).await;
+                        was_over_quota = true;
                         let found =
                             found.map_err(|failure| attempt.give_up(failure.to_string()))?;
                         if !found && !attempt.maybe_received {

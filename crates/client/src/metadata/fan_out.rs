@@ -46,7 +46,7 @@ impl Inner {
         at: KeyPoint,
     ) -> Result<(RangeId, Arc<RangeDescriptor>), Failure> {
         let (applied, mut range) = loop {
-            let done = self.execute_duty(&at, op.clone()).await?;
+            let done = self.execute_idempotent(&at, op.clone()).await?;
             if done.0 != Applied::MarksLeft {
                 break done;
             }

@@ -46,7 +46,7 @@ impl Ranges for Inner {
 
     fn apply(&self, at: KeyPoint, op: RangeOp) -> BoxFuture<'_, Result<End, Failure>> {
         Box::pin(async move {
-            let (_, range) = self.execute_duty(&at, op).await?;
+            let (_, range) = self.execute_idempotent(&at, op).await?;
             Ok(range.interval.end.clone())
         })
     }

@@ -220,7 +220,7 @@ impl Client {
         while let Some(first) = versions.first() {
             let at = KeyPoint::new(bucket, &first.key[..]);
             self.0
-                .execute_duty(
+                .execute_idempotent(
                     &at,
                     RangeOp::History(bucket, HistoryOp::Prune(None, versions.to_vec())),
                 )
@@ -330,7 +330,7 @@ impl Client {
         if let Some(first) = page.versions.first() {
             let op = HistoryOp::Prune(retention.cloned(), page.versions.clone());
             let at = KeyPoint::new(bucket, &first.key[..]);
-            self.0.execute_duty(&at, RangeOp::History(bucket, op)).await?;
+            self.0.execute_idempotent(&at, RangeOp::History(bucket, op)).await?;
         }
         Ok(page)
     }

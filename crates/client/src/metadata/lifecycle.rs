@@ -46,6 +46,6 @@ impl Client {
             Some(number) => RangeOp::History(batch.bucket, HistoryOp::Lifecycle(number, batch)),
             None => RangeOp::Lifecycle(batch),
         };
-        self.0.execute_duty(&at, op).await.map(drop)
+        self.0.execute_idempotent(&at, op).await.map(drop)
     }
 }

@@ -57,7 +57,7 @@ trait Listing {
     fn rows(&self) -> (Epoch, ListedRows);
 
     /// Moves the position past `last`.
-    fn go_on_behind(&mut self, last: &Self::Entry);
+    fn continue_after(&mut self, last: &Self::Entry);
 }
 
 impl Listing for ListObjects {
@@ -91,7 +91,7 @@ impl Listing for ListObjects {
         (self.bucket_epoch, ListedRows::Objects)
     }
 
-    fn go_on_behind(&mut self, last: &ListEntry) {
+    fn continue_after(&mut self, last: &ListEntry) {
         let (ListEntry::Key { key, .. } | ListEntry::CommonPrefix(key)) = last;
         self.after.clone_from(key);
     }
@@ -128,7 +128,7 @@ impl Listing for ListVersions {
         (self.bucket_epoch, ListedRows::Versions(self.after_version))
     }
 
-    fn go_on_behind(&mut self, last: &VersionEntry) {
+    fn continue_after(&mut self, last: &VersionEntry) {
         (self.after, self.after_version) = match last {
             VersionEntry::Object { key, version, .. }
             | VersionEntry::Marker { key, version, .. } => (key.clone(), Some(*version)),
@@ -178,7 +178,7 @@ impl Listing for ListUploads {
         (self.bucket_epoch, ListedRows::Uploads(self.after_upload))
     }
 
-    fn go_on_behind(&mut self, last: &UploadEntry) {
+    fn continue_after(&mut self, last: &UploadEntry) {
         (self.after_key, self.after_upload) = match last {
             UploadEntry::Upload { key, upload, .. } => (key.clone(), Some(*upload)),
             UploadEntry::CommonPrefix(prefix) => (prefix.clone(), None),
@@ -289,7 +289,7 @@ impl Inner {
         kinds: &[AttributeKind],
         past: Option<Past>,
     ) -> Result<PageWith<L::Entry>, Failure> {
-        let mut at = least_left(&list);
+        let mut at = resume_key(&list);
         let mut entries: Vec<(L::Entry, Attributes)> = Vec::new();
         loop {
             let room =
@@ -312,7 +312,7 @@ impl Inner {
                 return Ok(Page { entries, more: true });
             }
             if let Some((last, _)) = entries.last() {
-                list.go_on_behind(last);
+                list.continue_after(last);
             }
             let next = next_start(&list, end).filter(|_| !bug!("list-ends-with-its-range"));
             let Some(next) = next else {
@@ -337,7 +337,7 @@ fn query(list: &impl Listing, limit: u32, kinds: &[AttributeKind]) -> RangeQuery
 
 /// The lowest key that the listing can still return. This skips all keys under an already returned
 /// common prefix, however many ranges they span.
-fn least_left(list: &impl Listing) -> KeyPoint {
+fn resume_key(list: &impl Listing) -> KeyPoint {
     let (bucket, prefix, after) = list.place();
     match common_prefix(after, prefix, list.delimiter()) {
         // No key contains the byte 0xff, so all keys with this prefix sort before it.
@@ -349,7 +349,7 @@ fn least_left(list: &impl Listing) -> KeyPoint {
 /// The key at which to continue after a range that ends at `end`. `None` if no later key can match.
 fn next_start(list: &impl Listing, end: Option<KeyPoint>) -> Option<KeyPoint> {
     let (bucket, prefix, _) = list.place();
-    let next = end?.max(least_left(list));
+    let next = end?.max(resume_key(list));
     let may_hold = next.key[..] <= *prefix || next.key.starts_with(prefix);
     (next.bucket == bucket && may_hold).then_some(next)
 }

@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use std::sync::Arc;
 
 /// The most times that one read is retried after a change of the bucket.
-const BUCKET_AGREEMENTS_MAX: u32 = 4;
+const BUCKET_RETRIES_MAX: u32 = 4;
 
 impl Inner {
     /// Reads from the range that holds `at`, and also returns that range's descriptor.
@@ -27,7 +27,7 @@ impl Inner {
     ) -> BoxFuture<'a, Result<(RangeAnswer, Arc<RangeDescriptor>), Failure>> {
         Box::pin(async move {
             let mut attempt = Attempt::new(self);
-            let mut agreements = 0;
+            let mut bucket_retries = 0;
             loop {
                 let sent = self.host.clock.now();
                 let body = Bytes::from(encode(&query));
@@ -60,16 +60,16 @@ impl Inner {
                     }
                 };
                 match refusal {
-                    QueryRefusal::BucketEpoch { known } if agreements < BUCKET_AGREEMENTS_MAX => {
-                        agreements += 1;
-                        let agreed = self.agree_on_bucket(at, known).await;
+                    QueryRefusal::BucketEpoch { known } if bucket_retries < BUCKET_RETRIES_MAX => {
+                        bucket_retries += 1;
+                        let agreed = self.reconcile_bucket(at, known).await;
                         match agreed.map_err(|failure| attempt.give_up(failure.to_string()))? {
                             Some(epoch) => set_bucket_epoch(&mut query, epoch),
                             None => return Err(Failure::Query(QueryRefusal::BucketFenced)),
                         }
                     }
-                    QueryRefusal::SnapshotsChanged if agreements < BUCKET_AGREEMENTS_MAX => {
-                        agreements += 1;
+                    QueryRefusal::SnapshotsChanged if bucket_retries < BUCKET_RETRIES_MAX => {
+                        bucket_retries += 1;
                         Box::pin(self.confirm_snapshots(at.bucket, &mut query)).await?;
                     }
                     QueryRefusal::OutsideRange => self.follow_range(sent, &mut attempt).await?,

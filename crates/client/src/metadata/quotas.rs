@@ -22,7 +22,7 @@ use std::time::Duration;
 const SPARE_PART: u64 = 8;
 /// Setting a quota takes one log entry in each range of the bucket, and two in the root for each
 /// range.
-const SET_PATIENCE: Duration = Duration::from_secs(45);
+const SET_QUOTA_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// A bucket's usage and slice in one range.
 struct RangeShare {
@@ -42,7 +42,7 @@ impl Inner {
     /// A grant that another writer has obtained since `sent` is relied on only for the first retry.
     /// It may belong to another range or be used up, so a writer that always relied on others could
     /// starve.
-    pub(crate) async fn find_room(
+    pub(crate) async fn acquire_quota(
         &self,
         at: &KeyPoint,
         (growth, lacking): (u64, u64),
@@ -59,7 +59,7 @@ impl Inner {
                 return Ok(false);
             }
             let began = self.host.clock.now();
-            let found = self.ask_for_room(at, growth, lacking).await?;
+            let found = self.request_quota(at, growth, lacking).await?;
             match found {
                 true => asked.granted = Some(self.host.clock.now()),
                 false => asked.full = Some((began, growth)),
@@ -70,7 +70,7 @@ impl Inner {
         self.host.clock.timeout(self.wait().limit, asking).await.map_err(late)?
     }
 
-    async fn ask_for_room(
+    async fn request_quota(
         &self,
         at: &KeyPoint,
         growth: u64,
@@ -172,7 +172,7 @@ impl Inner {
     /// Applies a step in its range and reports the result to the root. Returns the resulting quota.
     async fn carry_out(&self, step: &SliceStep) -> Result<BucketQuota, Failure> {
         let bucket = step.at.bucket;
-        let done = self.execute_duty(&step.at, RangeOp::ChangeSlice(step.clone())).await;
+        let done = self.execute_idempotent(&step.at, RangeOp::ChangeSlice(step.clone())).await;
         let (changed, next) = match done {
             Ok((Applied::SliceChanged(changed), range)) => (changed, range.interval.end.clone()),
             // The walk must visit the same range again.
@@ -183,7 +183,7 @@ impl Inner {
             Err(Failure::Refused(Refusal::StaleStep)) => return self.quota(bucket).await,
             // The range has no row for this bucket yet.
             Err(Failure::Refused(Refusal::BucketEpoch { known })) => {
-                return match self.agree_on_bucket(&step.at, known).await? {
+                return match self.reconcile_bucket(&step.at, known).await? {
                     Some(_) => self.quota(bucket).await,
                     None => Err(Failure::Refused(Refusal::BucketFenced)),
                 };
@@ -290,6 +290,6 @@ impl Client {
             }
         };
         let late = |_| Failure::unknown("timed out waiting for a metadata range");
-        self.0.host.clock.timeout(SET_PATIENCE, setting).await.map_err(late)?
+        self.0.host.clock.timeout(SET_QUOTA_TIMEOUT, setting).await.map_err(late)?
     }
 }

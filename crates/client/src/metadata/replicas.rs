@@ -18,11 +18,11 @@ use std::time::Duration;
 use tonic::Code;
 
 /// The timeout for a node's leadership report.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The ranges of a slower node do not count as settled.
 const SETTLED_TIMEOUT: Duration = Duration::from_millis(250);
 /// Longer than a leader waits for its successor.
-const HAND_OVER_PATIENCE: Duration = Duration::from_secs(3);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node may take to leave the ranges that are no longer assigned to it.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 const LEAVE_POLL: Duration = Duration::from_millis(200);
@@ -135,8 +135,7 @@ impl Client {
     pub async fn leaders_at(&self, node: &Node) -> Option<LeaderNode> {
         let mut member = self.metadata_at(&node.address);
         let (clock, began) = (&self.0.host.clock, self.0.host.clock.now());
-        let answer =
-            clock.timeout(ANSWER_PATIENCE, member.leaders(LeadersRequest {})).await.ok()?;
+        let answer = clock.timeout(ANSWER_TIMEOUT, member.leaders(LeadersRequest {})).await.ok()?;
         let took = clock.now() - began;
         match answer {
             Ok(reply) => {
@@ -215,7 +214,7 @@ impl Client {
         let address = address.ok_or("the leader's address is unknown")?;
         let mut member = self.metadata_at(&address);
         let asked = member.hand_over(HandOverRequest { range: step.range.0, to: step.to.0 });
-        match self.0.host.clock.timeout(HAND_OVER_PATIENCE, asked).await {
+        match self.0.host.clock.timeout(HAND_OVER_TIMEOUT, asked).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(status)) => Err(status.message().to_owned()),
             Err(_) => Err("the node is not responding".to_owned()),

@@ -1,7 +1,7 @@
 //! Lets a gateway serve while the root has no quorum: fetches ahead of need, and confirms buckets with their ranges.
 
 use super::buckets::{PAGE_BUCKETS, REFRESH_WAIT};
-use crate::state::bucket_cache::REMEMBERED_MAX;
+use crate::state::bucket_cache::CACHED_MAX;
 use crate::{Client, Failure};
 use ashlar_types::{Bucket, BucketName, KeyPoint, QueryRefusal, RangeQuery, Span};
 use std::sync::atomic::Ordering;
@@ -31,7 +31,7 @@ impl Client {
             range.map_err(Failure::unavailable)?;
         }
         *cursor = match last {
-            Some(_) if listed < REMEMBERED_MAX => PreloadCursor { after: last, listed },
+            Some(_) if listed < CACHED_MAX => PreloadCursor { after: last, listed },
             _ => PreloadCursor::default(),
         };
         Ok(cached)

@@ -94,6 +94,6 @@ impl Client {
     /// Makes the range of `at` accept writes again, which fails the snapshot with this number.
     pub async fn interrupt_snapshot(&self, at: &KeyPoint, number: u64) -> Result<(), Failure> {
         let op = RangeOp::History(at.bucket, HistoryOp::Interrupt(number));
-        self.0.execute_duty(at, op).await.map(drop)
+        self.0.execute_idempotent(at, op).await.map(drop)
     }
 }

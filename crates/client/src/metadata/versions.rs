@@ -21,12 +21,12 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 /// The timeout for a query to a single node.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Verification visits every row, and takes about a second per 500,000 objects if they are cached.
-const VERIFY_PATIENCE: Duration = Duration::from_secs(600);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(600);
 /// The number of ranges raised concurrently. It is limited because a few nodes may lead all of
 /// them.
-const TOLD_AT_ONCE: usize = 32;
+const CONCURRENT_RAISES: usize = 32;
 /// How often a command that needs a newer apply version checks for it.
 const RAISE_POLL: Duration = Duration::from_millis(250);
 
@@ -98,14 +98,14 @@ impl Client {
         // A range without voters has been merged away.
         ranges.retain(|range| !range.voters.is_empty());
         let raised = ranges.into_iter().map(|range| self.raise_range(range, version));
-        let raised = futures::stream::iter(raised).buffer_unordered(TOLD_AT_ONCE);
+        let raised = futures::stream::iter(raised).buffer_unordered(CONCURRENT_RAISES);
         // Collect all results first, so that one failing range does not stop the others.
         raised.collect::<Vec<_>>().await.into_iter().collect()
     }
 
     async fn raise_range(&self, range: RangeDescriptor, version: u32) -> Result<(), Failure> {
         let op = RangeOp::RaiseApplyVersion { version };
-        self.0.execute_duty(&range.interval.start, op).await.map(drop)
+        self.0.execute_idempotent(&range.interval.start, op).await.map(drop)
     }
 
     /// The versions that a node's binary supports.
@@ -120,7 +120,7 @@ impl Client {
                 ReleaseClient::new(channel).versions(VersionsRequest {}).await
             }
         };
-        let said: NodeVersions = match self.0.host.clock.timeout(ANSWER_PATIENCE, asked).await {
+        let said: NodeVersions = match self.0.host.clock.timeout(ANSWER_TIMEOUT, asked).await {
             Ok(Ok(reply)) => read(&reply.into_inner().body)?,
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 if !is_meta {
@@ -141,7 +141,7 @@ impl Client {
     /// Whether a node confirms that it mirrors its metadata to a second disk.
     pub async fn has_mirror(&self, node: &Node) -> bool {
         let mut release = ReleaseClient::new(self.0.dialer.channel(&node.address, Class::Metadata));
-        let asked = self.0.host.clock.timeout(ANSWER_PATIENCE, release.mirror(MirrorRequest {}));
+        let asked = self.0.host.clock.timeout(ANSWER_TIMEOUT, release.mirror(MirrorRequest {}));
         matches!(asked.await, Ok(Ok(reply)) if reply.get_ref().active)
     }
 
@@ -153,7 +153,7 @@ impl Client {
             .0
             .host
             .clock
-            .timeout(ANSWER_PATIENCE, peer.describe(MirrorRequest {}))
+            .timeout(ANSWER_TIMEOUT, peer.describe(MirrorRequest {}))
             .await
             .ok()?
         {
@@ -170,7 +170,7 @@ impl Client {
     pub async fn clock_of(&self, node: &Node) -> Option<u64> {
         let mut member = self.metadata_at(&node.address);
         let asked = member.versions(VersionsRequest {});
-        let said = self.0.host.clock.timeout(ANSWER_PATIENCE, asked).await.ok()?.ok()?;
+        let said = self.0.host.clock.timeout(ANSWER_TIMEOUT, asked).await.ok()?.ok()?;
         Some(said.into_inner().clock_ms).filter(|&clock_ms| clock_ms > 0)
     }
 
@@ -202,7 +202,7 @@ impl Client {
         let address = address.ok_or_else(|| format!("the address of {node} is unknown"))?;
         let mut member = self.metadata_at(&address);
         let asked = member.verify(VerifyRequest { range: range.0 });
-        match self.0.host.clock.timeout(VERIFY_PATIENCE, asked).await {
+        match self.0.host.clock.timeout(VERIFY_TIMEOUT, asked).await {
             Ok(Ok(reply)) => read(&reply.into_inner().body),
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 Err("the node's release does not support verification: upgrade it".to_owned())

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// How long an entry is used without revalidation.
-pub(crate) const REMEMBERED_FOR: Duration = Duration::from_secs(1);
+pub(crate) const CACHED_FOR: Duration = Duration::from_secs(1);
 /// The capacity of the cache.
-pub(crate) const REMEMBERED_MAX: usize = 10_000;
+pub(crate) const CACHED_MAX: usize = 10_000;
 /// Cache misses beyond this many wait up to `MISS_WAIT` for an earlier one to fill the cache.
 const MISSES_MAX: usize = 32;
 
@@ -43,7 +43,7 @@ struct Seen {
 impl Seen {
     /// Ids are random, so evicting the next one is random replacement.
     fn make_room_for(&mut self, id: BucketId) {
-        if self.names.len() < REMEMBERED_MAX || self.names.contains_key(&id) {
+        if self.names.len() < CACHED_MAX || self.names.contains_key(&id) {
             return;
         }
         let Some((&evicted, _)) = self.names.range(id..).chain(&self.names).next() else { return };
@@ -61,7 +61,7 @@ impl BucketCache {
         let (bucket, when) = seen.by_name.get(name)?;
         // A bucket that is being deleted is never served from the cache: the deletion soon
         // completes or is cancelled, and the name may then be reused.
-        (bucket.is_open() && now - (*when)? < REMEMBERED_FOR).then(|| bucket.clone())
+        (bucket.is_open() && now - (*when)? < CACHED_FOR).then(|| bucket.clone())
     }
 
     pub(crate) fn recall_expired(&self, name: &BucketName) -> Option<Bucket> {
@@ -103,7 +103,7 @@ impl BucketCache {
         by_name.retain(|name, (known, when)| {
             let is_covered =
                 Some(name.as_str()) > after && last.is_none_or(|last| name.as_str() <= last);
-            if !is_covered || when.is_some_and(|when| asked - when < REMEMBERED_FOR) {
+            if !is_covered || when.is_some_and(|when| asked - when < CACHED_FOR) {
                 return true;
             }
             let listed = page.binary_search_by(|bucket| bucket.name.as_str().cmp(name.as_str()));
@@ -115,13 +115,13 @@ impl BucketCache {
             }
             is_current
         });
-        if names.len() >= REMEMBERED_MAX && names.len() > by_name.len() {
+        if names.len() >= CACHED_MAX && names.len() > by_name.len() {
             names.retain(|id, name| {
                 by_name.get(name).is_some_and(|(known, _)| known.row.bucket == *id)
             });
         }
         page.retain(|bucket| {
-            if names.len() < REMEMBERED_MAX && !by_name.contains_key(&bucket.name) {
+            if names.len() < CACHED_MAX && !by_name.contains_key(&bucket.name) {
                 names.insert(bucket.row.bucket, bucket.name.clone());
                 by_name.insert(bucket.name.clone(), (bucket.clone(), None));
             }
@@ -168,7 +168,7 @@ mod tests {
         assert_eq!(known(&[(1, 3), (1, 2)]), (1, 3), "the older answer came last");
         assert_eq!(known(&[(1, 4)]), (1, 4));
         assert_eq!(known(&[(2, 1)]), (2, 1), "made anew under the same name");
-        assert_eq!(cache.recall(&bucket(1, 1).name, now + REMEMBERED_FOR), None);
+        assert_eq!(cache.recall(&bucket(1, 1).name, now + CACHED_FOR), None);
     }
 
     /// A lookup after the deletion must find the current state: the same bucket, or a new one with
@@ -209,13 +209,13 @@ mod tests {
     fn a_full_cache_evicts_one_bucket_for_each_new_one() {
         let cache = BucketCache::default();
         let name = |id| BucketName::parse(&format!("bucket-{id}")).expect("a valid name");
-        let ids = 0..REMEMBERED_MAX as u64 + 10;
+        let ids = 0..CACHED_MAX as u64 + 10;
         for id in ids.clone().chain([500]) {
             cache.remember(&Bucket { name: name(id), ..bucket(id, 1) }, Monotonic::default());
         }
         let unused = vec![bucket(u64::MAX, 1)];
         assert_eq!(cache.preload(unused, (None, None), Monotonic::default()), []);
         assert!(cache.recall_expired(&name(ids.end - 1)).is_some());
-        assert_eq!(ids.filter_map(|id| cache.recall_expired(&name(id))).count(), REMEMBERED_MAX);
+        assert_eq!(ids.filter_map(|id| cache.recall_expired(&name(id))).count(), CACHED_MAX);
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// How long a node without a root replica is skipped. This is enough to try all other nodes. It is
 /// short because the root may move to that node, and because a node that is restarting gives the
 /// same reply.
-const STRANGE_FOR: Duration = Duration::from_secs(2);
+const NO_ROOT_VALID_FOR: Duration = Duration::from_secs(2);
 
 /// The ranges by start key, and routing hints.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub(crate) struct Directory {
     /// Addresses, learnt from redirects, of leaders that may be missing from the cluster map.
     addresses: Mutex<BTreeMap<NodeId, String>>,
     /// When each address last reported that it has no root replica.
-    strangers: Mutex<BTreeMap<String, Monotonic>>,
+    without_root: Mutex<BTreeMap<String, Monotonic>>,
     /// The highest log index seen in a reply of each range. It becomes the next command's
     /// `base_index`.
     indexes: Mutex<BTreeMap<RangeId, u64>>,
@@ -73,21 +73,21 @@ impl Directory {
     }
 
     /// Records that a node has no root replica. Returns `true` if that was not already known.
-    pub(crate) fn is_no_root(&self, address: &str, now: Monotonic) -> bool {
-        let mut strangers = self.strangers.lock();
-        let before = strangers.insert(address.to_owned(), now);
-        before.is_none_or(|before| now - before >= STRANGE_FOR)
+    pub(crate) fn note_no_root(&self, address: &str, now: Monotonic) -> bool {
+        let mut without_root = self.without_root.lock();
+        let before = without_root.insert(address.to_owned(), now);
+        before.is_none_or(|before| now - before >= NO_ROOT_VALID_FOR)
     }
 
     /// Filters out the addresses that recently had no root replica, unless that would leave none.
-    pub(crate) fn root_among(
+    pub(crate) fn root_candidates(
         &self,
         addresses: BTreeSet<String>,
         now: Monotonic,
     ) -> BTreeSet<String> {
-        let strangers = self.strangers.lock();
+        let without_root = self.without_root.lock();
         let may_hold = |address: &&String| {
-            strangers.get(*address).is_none_or(|said| now - *said >= STRANGE_FOR)
+            without_root.get(*address).is_none_or(|said| now - *said >= NO_ROOT_VALID_FOR)
         };
         let left: BTreeSet<String> = addresses.iter().filter(may_hold).cloned().collect();
         if left.is_empty() { addresses } else { left }

@@ -1,6 +1,6 @@
 //! Hints about the buckets that have a change feed. Losing one costs a round trip.
 
-use super::bucket_cache::REMEMBERED_MAX;
+use super::bucket_cache::CACHED_MAX;
 use ashlar_host::Monotonic;
 use ashlar_types::BucketId;
 use ashlar_types::feed::RENEW_EVERY;
@@ -38,7 +38,7 @@ impl RecentBuckets {
 
     pub(crate) fn insert(&self, bucket: BucketId, now: Monotonic) {
         let mut since = self.since.lock();
-        if since.len() >= REMEMBERED_MAX {
+        if since.len() >= CACHED_MAX {
             since.clear();
         }
         since.insert(bucket, now);

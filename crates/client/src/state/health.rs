@@ -39,14 +39,14 @@ const BEHIND_MAX_PER_MILLE: u16 = 100;
 /// whether it has recovered.
 const PROBES: u32 = 2;
 /// The most disk space that a shard needs beyond its length, for the pages before and after it.
-const AROUND_SHARD_BYTES: u64 = 16 << 10;
+const SHARD_OVERHEAD_BYTES: u64 = 16 << 10;
 /// A full disk is tried again after this long, even if its node reports no more free space.
 const FULL_FOR: Duration = Duration::from_secs(10);
 
 /// The health of all nodes and disks. Requests take only the shared lock, which is sharded by
 /// thread.
 #[derive(Debug, Default)]
-pub(crate) struct Health(ShardedLock<Beliefs>, Demand);
+pub(crate) struct Health(ShardedLock<HealthView>, Demand);
 
 /// The budget that keeps hedges a small fraction of all reads.
 #[derive(Debug)]
@@ -83,9 +83,9 @@ impl Hedges {
 }
 
 #[derive(Debug, Default)]
-struct Beliefs {
-    nodes: BTreeMap<NodeId, NodeBelief>,
-    disks: BTreeMap<DiskId, DiskBelief>,
+struct HealthView {
+    nodes: BTreeMap<NodeId, NodeHealth>,
+    disks: BTreeMap<DiskId, DiskHealth>,
     /// The devices of the disks that each node serves.
     devices: BTreeMap<NodeId, Vec<(DiskId, u64)>>,
     /// The lower median, across disks, of the 95th percentile read latency.
@@ -95,7 +95,7 @@ struct Beliefs {
 }
 
 #[derive(Debug, Default)]
-struct NodeBelief {
+struct NodeHealth {
     pings_lost: u32,
     /// No connection could be made since the last answered ping.
     refused: bool,
@@ -108,13 +108,13 @@ struct NodeBelief {
 }
 
 #[derive(Debug, Default)]
-struct DiskBelief {
+struct DiskHealth {
     /// When the node last reported the disk as in service.
     seen: Option<Monotonic>,
     /// When the node last reported the disk as in service and responsive.
     answered: Option<Monotonic>,
     /// When the node last listed the disk, in any state.
-    named: Option<Monotonic>,
+    listed: Option<Monotonic>,
     out: bool,
     opening: bool,
     /// Set once the node has reported the disk as not writable.
@@ -190,7 +190,7 @@ impl WritePace {
     /// Marks the disk as slow once its median has been late for [`LATE_FOR`], so that occasional
     /// delays are tolerated. Without new samples nothing changes, because writes may still be in
     /// flight.
-    fn judge(&mut self, usual: Duration, now: Monotonic) {
+    fn evaluate(&mut self, usual: Duration, now: Monotonic) {
         if self.slow_until.is_some() {
             if self.median.unwrap_or_default() <= usual {
                 // The other disks have become as slow, possibly from taking over this disk's load.
@@ -217,9 +217,9 @@ impl WritePace {
     }
 }
 
-impl DiskBelief {
+impl DiskHealth {
     /// Updates and returns the 95th percentile read latency, and renews the allowance of probes.
-    fn look_at_reads(&mut self) -> Option<Duration> {
+    fn update_read_latency(&mut self) -> Option<Duration> {
         self.probes_left = PROBES;
         self.read_p95 = self.reads.percentile(95).or(self.read_p95);
         self.read_p95
@@ -228,13 +228,13 @@ impl DiskBelief {
     /// Records the reported free space. A full disk becomes writable again after [`FULL_FOR`], or
     /// once its free space has grown by the length of the refused shard. Only growth counts,
     /// because the earlier free space was evidently not enough.
-    fn look_at_room(&mut self, free_bytes: Option<u64>, now: Monotonic) {
+    fn update_free_space(&mut self, free_bytes: Option<u64>, now: Monotonic) {
         self.free_bytes = free_bytes;
         let still = |mut full: Full| {
             let free = free_bytes?;
             let (since, free_then) = *full.since.get_or_insert((now, free));
-            let has_got_room = free >= free_then.saturating_add(full.from_bytes);
-            (!has_got_room && now - since < FULL_FOR).then_some(full)
+            let has_freed_space = free >= free_then.saturating_add(full.from_bytes);
+            (!has_freed_space && now - since < FULL_FOR).then_some(full)
         };
         self.full = self.full.take().and_then(still);
     }
@@ -246,11 +246,11 @@ impl DiskBelief {
 }
 
 impl Health {
-    fn with<T>(&self, look: impl FnOnce(&Beliefs) -> T) -> T {
+    fn with<T>(&self, look: impl FnOnce(&HealthView) -> T) -> T {
         look(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn update<T>(&self, change: impl FnOnce(&mut Beliefs) -> T) -> T {
+    fn update<T>(&self, change: impl FnOnce(&mut HealthView) -> T) -> T {
         change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -263,15 +263,15 @@ impl Health {
     pub(crate) fn unhealthy(&self, map: &ClusterMap) -> Vec<(NodeId, DiskId)> {
         let used = map.disks.values().filter(|disk| disk.state.is_read());
         let used = used.map(|disk| (disk.node, disk.id));
-        self.with(|beliefs| used.filter(|&(node, disk)| !beliefs.is_healthy(node, disk)).collect())
+        self.with(|view| used.filter(|&(node, disk)| !view.is_healthy(node, disk)).collect())
     }
 
     /// Healthy disks count as online while they are not pinged, so that idle time is not mistaken for an outage.
     pub(crate) fn presume_online(&self, map: &ClusterMap, now: Monotonic) {
-        self.update(|beliefs| {
+        self.update(|view| {
             for disk in map.disks.values() {
-                if beliefs.is_healthy(disk.node, disk.id) {
-                    beliefs.disks.entry(disk.id).or_default().answered = Some(now);
+                if view.is_healthy(disk.node, disk.id) {
+                    view.disks.entry(disk.id).or_default().answered = Some(now);
                 }
             }
         });
@@ -283,7 +283,7 @@ impl Health {
         let Some(known) = map.disks.get(&disk) else {
             return false;
         };
-        known.state.is_read() && self.with(|beliefs| beliefs.may_have(known.node, disk))
+        known.state.is_read() && self.with(|view| view.may_have(known.node, disk))
     }
 
     /// Whether a new shard of this length may be sent to `disk`.
@@ -292,10 +292,10 @@ impl Health {
         let Some(known) = map.disks.get(&disk) else {
             return false;
         };
-        let takes = |disk: &DiskBelief| !disk.unwritable && !disk.refuses(shard_bytes);
+        let takes = |disk: &DiskHealth| !disk.unwritable && !disk.refuses(shard_bytes);
         known.state.is_written()
-            && self.with(|beliefs| {
-                beliefs.may_have(known.node, disk) && beliefs.disks.get(&disk).is_none_or(takes)
+            && self.with(|view| {
+                view.may_have(known.node, disk) && view.disks.get(&disk).is_none_or(takes)
             })
     }
 
@@ -303,63 +303,61 @@ impl Health {
     /// map.
     pub(crate) fn is_starting(&self, map: &ClusterMap, disk: DiskId) -> bool {
         let node = map.disks.get(&disk).map(|disk| disk.node);
-        self.with(|beliefs| {
-            let belief = node.and_then(|node| beliefs.nodes.get(&node));
+        self.with(|view| {
+            let belief = node.and_then(|node| view.nodes.get(&node));
             belief.is_some_and(|belief| belief.is_starting)
         })
     }
 
     /// Whether `disk` lacks space for a shard of this length, according to its last refusal or
     /// report.
-    pub(crate) fn lacks_room(&self, disk: DiskId, shard_bytes: u64) -> bool {
-        let wanted = shard_bytes.saturating_add(AROUND_SHARD_BYTES);
-        let lacks = |disk: &DiskBelief| {
+    pub(crate) fn lacks_space(&self, disk: DiskId, shard_bytes: u64) -> bool {
+        let wanted = shard_bytes.saturating_add(SHARD_OVERHEAD_BYTES);
+        let lacks = |disk: &DiskHealth| {
             disk.refuses(shard_bytes) || disk.free_bytes.is_some_and(|free| free < wanted)
         };
-        self.with(|beliefs| beliefs.disks.get(&disk).is_some_and(lacks))
+        self.with(|view| view.disks.get(&disk).is_some_and(lacks))
     }
 
     /// The free fraction of a disk in thousandths. Never 0: [`Self::is_writable`] decides whether a
     /// disk is full.
     pub(crate) fn free_per_mille(&self, disk: DiskId) -> u16 {
-        self.with(|beliefs| {
-            beliefs.disks.get(&disk).map_or(1000, |disk| 1000 - disk.used_per_mille)
-        })
+        self.with(|view| view.disks.get(&disk).map_or(1000, |disk| 1000 - disk.used_per_mille))
     }
 
     /// The space used by shards on a disk, as last reported.
     pub(crate) fn shard_bytes(&self, disk: DiskId) -> u64 {
-        self.with(|beliefs| beliefs.disks.get(&disk).map_or(0, |disk| disk.shard_bytes))
+        self.with(|view| view.disks.get(&disk).map_or(0, |disk| disk.shard_bytes))
     }
 
     /// The disk's rate limit for background writes, as last reported; 0 means unlimited.
     pub(crate) fn move_bytes_per_second(&self, disk: DiskId) -> u64 {
-        self.with(|beliefs| beliefs.disks.get(&disk).map_or(0, |disk| disk.move_bytes_per_second))
+        self.with(|view| view.disks.get(&disk).map_or(0, |disk| disk.move_bytes_per_second))
     }
 
     /// The share, in thousandths, to which client load throttles slot moves on a disk. `None` if
     /// they are not throttled.
     pub(crate) fn move_per_mille(&self, disk: DiskId) -> Option<u32> {
-        self.with(|beliefs| beliefs.disks.get(&disk)?.move_per_mille)
+        self.with(|view| view.disks.get(&disk)?.move_per_mille)
     }
 
     /// Whether the group's slot move to `disk` was last reported as stalled.
     pub(crate) fn has_to_wait(&self, group: PgId, disk: DiskId) -> bool {
-        self.with(|beliefs| {
-            beliefs.disks.get(&disk).is_some_and(|disk| disk.waiting_groups.contains(&group))
+        self.with(|view| {
+            view.disks.get(&disk).is_some_and(|disk| disk.waiting_groups.contains(&group))
         })
     }
 
     /// Records a failed connection. The node counts as down until it answers a ping.
     pub(crate) fn refused(&self, node: NodeId) {
-        self.update(|beliefs| beliefs.nodes.entry(node).or_default().refused = true);
+        self.update(|view| view.nodes.entry(node).or_default().refused = true);
     }
 
     /// Records a refusal for lack of space. The disk gets no shard of at least this length until
     /// space is freed.
     pub(crate) fn filled(&self, disk: DiskId, shard_bytes: u64) {
-        self.update(|beliefs| {
-            let disk = beliefs.disks.entry(disk).or_default();
+        self.update(|view| {
+            let disk = view.disks.entry(disk).or_default();
             if !disk.refuses(shard_bytes) {
                 disk.full = Some(Full { from_bytes: shard_bytes, since: None });
             }
@@ -368,13 +366,13 @@ impl Health {
 
     /// Marks the disk as not writable until a ping reports otherwise.
     pub(crate) fn unwritable(&self, disk: DiskId) {
-        self.update(|beliefs| beliefs.disks.entry(disk).or_default().unwritable = true);
+        self.update(|view| view.disks.entry(disk).or_default().unwritable = true);
     }
 
     /// Adds samples to a disk. Only the first call for a disk takes the exclusive lock.
-    fn sample(&self, disk: DiskId, add: impl Fn(&DiskBelief)) {
-        if self.with(|beliefs| beliefs.disks.get(&disk).map(&add)).is_none() {
-            self.update(|beliefs| add(beliefs.disks.entry(disk).or_default()));
+    fn sample(&self, disk: DiskId, add: impl Fn(&DiskHealth)) {
+        if self.with(|view| view.disks.get(&disk).map(&add)).is_none() {
+            self.update(|view| add(view.disks.entry(disk).or_default()));
         }
     }
 
@@ -391,30 +389,30 @@ impl Health {
 
     /// Records a shard write that was abandoned after `waited`.
     pub(crate) fn write_given_up(&self, disk: DiskId, waited: Duration) {
-        self.update(|beliefs| {
-            beliefs.disks.entry(disk).or_default().write_pace.latest.add(waited);
+        self.update(|view| {
+            view.disks.entry(disk).or_default().write_pace.latest.add(waited);
         });
     }
 
     /// The disks with slow writes, which new extents avoid where possible.
     pub(crate) fn slow_homes(&self) -> Arc<BTreeSet<DiskId>> {
-        self.with(|beliefs| beliefs.slow_homes.clone())
+        self.with(|view| view.slow_homes.clone())
     }
 
     /// The 95th percentile read latency of a typical disk.
     pub(crate) fn usual_read_p95(&self) -> Duration {
-        self.with(|beliefs| beliefs.usual_read)
+        self.with(|view| view.usual_read)
     }
 
     /// Whether a disk reads much slower than the others.
     pub(crate) fn is_slow(&self, disk: DiskId) -> bool {
-        self.with(|beliefs| beliefs.disks.get(&disk).is_some_and(|disk| disk.is_slow))
+        self.with(|view| view.disks.get(&disk).is_some_and(|disk| disk.is_slow))
     }
 
     /// Takes one probe from a slow disk's allowance. Returns `false` if none is left.
     pub(crate) fn may_probe(&self, disk: DiskId) -> bool {
-        self.update(|beliefs| {
-            let disk = beliefs.disks.entry(disk).or_default();
+        self.update(|view| {
+            let disk = view.disks.entry(disk).or_default();
             let may = disk.probes_left > 0;
             disk.probes_left = disk.probes_left.saturating_sub(1);
             may
@@ -426,23 +424,23 @@ impl Health {
     pub(crate) fn forget_lost(&self, map: &ClusterMap) {
         let is_lost =
             |disk: &DiskId| map.disks.get(disk).is_some_and(|known| !known.state.is_read());
-        self.update(|beliefs| beliefs.disks.retain(|disk, _| !is_lost(disk)));
+        self.update(|view| view.disks.retain(|disk, _| !is_lost(disk)));
     }
 
     /// Marks the disks whose reads are much slower than the median. Disks that are already slow
     /// count towards the median; otherwise the next slowest would be marked in turn. At most half
     /// of the disks can therefore be slow.
     pub(crate) fn compare_reads(&self) {
-        self.update(|beliefs| {
+        self.update(|view| {
             let mut all: Vec<Duration> =
-                beliefs.disks.values_mut().filter_map(DiskBelief::look_at_reads).collect();
+                view.disks.values_mut().filter_map(DiskHealth::update_read_latency).collect();
             all.sort_unstable();
             let Some(&usual) = all.get(all.len().saturating_sub(1) / 2) else {
                 return;
             };
-            beliefs.usual_read = usual;
+            view.usual_read = usual;
             let late = late_from(usual);
-            for disk in beliefs.disks.values_mut() {
+            for disk in view.disks.values_mut() {
                 disk.is_slow = disk.read_p95.is_some_and(|its| its > late);
                 if disk.is_slow && disk.reads.are_enough() {
                     // Only new samples can show that the disk has recovered.
@@ -454,9 +452,9 @@ impl Health {
 
     /// Updates the set of disks that new extents avoid.
     pub(crate) fn compare_writes(&self, now: Monotonic) {
-        let (before, slow) = self.update(|beliefs| {
-            let slow = Arc::new(beliefs.find_slow_homes(now));
-            (std::mem::replace(&mut beliefs.slow_homes, slow.clone()), slow)
+        let (before, slow) = self.update(|view| {
+            let slow = Arc::new(view.find_slow_homes(now));
+            (std::mem::replace(&mut view.slow_homes, slow.clone()), slow)
         });
         for disk in slow.difference(&before) {
             tracing::warn!(%disk, "disk writes are slow; new extents avoid this disk");
@@ -467,31 +465,29 @@ impl Health {
 
     /// A percentile of the time that a disk takes to acknowledge a shard, if enough were seen.
     pub(crate) fn write_latency(&self, disk: DiskId, percent: usize) -> Option<Duration> {
-        self.with(|beliefs| beliefs.disks.get(&disk)?.writes.percentile(percent))
+        self.with(|view| view.disks.get(&disk)?.writes.percentile(percent))
     }
 
     /// The nodes that have left a ping unanswered for longer than `timeout`. They may not count as down yet.
     pub(crate) fn silent_nodes(&self, now: Monotonic, timeout: Duration) -> BTreeSet<NodeId> {
         let is_silent =
-            |node: &NodeBelief| node.unanswered_since.is_some_and(|sent| sent + timeout < now);
-        self.with(|beliefs| {
-            beliefs.nodes.iter().filter(|(_, node)| is_silent(node)).map(|(&id, _)| id).collect()
+            |node: &NodeHealth| node.unanswered_since.is_some_and(|sent| sent + timeout < now);
+        self.with(|view| {
+            view.nodes.iter().filter(|(_, node)| is_silent(node)).map(|(&id, _)| id).collect()
         })
     }
 
     pub(crate) fn pings_sent(&self, nodes: &[&Node], now: Monotonic) {
-        self.update(|beliefs| {
+        self.update(|view| {
             for node in nodes {
-                beliefs.nodes.entry(node.id).or_default().unanswered_since.get_or_insert(now);
+                view.nodes.entry(node.id).or_default().unanswered_since.get_or_insert(now);
             }
         });
     }
 
     /// Whether the disk's node has reported it as in service.
     pub(crate) fn is_served(&self, disk: DiskId) -> bool {
-        self.with(|beliefs| {
-            beliefs.disks.get(&disk).is_some_and(|disk| disk.seen.is_some() && !disk.out)
-        })
+        self.with(|view| view.disks.get(&disk).is_some_and(|disk| disk.seen.is_some() && !disk.out))
     }
 
     /// Whether the disk is reported as writable and free of read errors. `None` if there is no
@@ -499,58 +495,57 @@ impl Health {
     pub(crate) fn takes_writes(&self, map: &ClusterMap, disk: DiskId) -> Option<bool> {
         self.demand().set();
         let node = map.disks.get(&disk)?.node;
-        self.with(|beliefs| {
-            let belief =
-                beliefs.disks.get(&disk).filter(|disk| disk.seen.is_some() && !disk.out)?;
+        self.with(|view| {
+            let belief = view.disks.get(&disk).filter(|disk| disk.seen.is_some() && !disk.out)?;
             let takes = !belief.unwritable && !belief.fails_reads;
-            beliefs.may_have(node, disk).then_some(takes)
+            view.may_have(node, disk).then_some(takes)
         })
     }
 
     /// When the disk was last reported as in service.
     pub(crate) fn seen(&self, disk: DiskId) -> Option<Monotonic> {
         self.demand().set();
-        self.with(|beliefs| beliefs.disks.get(&disk)?.seen)
+        self.with(|view| view.disks.get(&disk)?.seen)
     }
 
     /// When the disk was last reported as responsive.
     pub(crate) fn answered(&self, disk: DiskId) -> Option<Monotonic> {
-        self.with(|beliefs| beliefs.disks.get(&disk)?.answered)
+        self.with(|view| view.disks.get(&disk)?.answered)
     }
 
     /// A disk that is out of service loses its device: the next device may get the same number.
     pub(crate) fn devices(&self) -> Devices {
-        self.with(|beliefs| beliefs.devices.values().flatten().copied().collect())
+        self.with(|view| view.devices.values().flatten().copied().collect())
     }
 
     pub(crate) fn has_failed(&self, node: NodeId, disk: DiskId) -> bool {
         self.demand().set();
-        self.with(|beliefs| {
-            let is_out = beliefs.disks.get(&disk).is_some_and(|disk| disk.out && !disk.opening);
-            beliefs.is_up(node) && (is_out || !beliefs.may_have(node, disk))
+        self.with(|view| {
+            let is_out = view.disks.get(&disk).is_some_and(|disk| disk.out && !disk.opening);
+            view.is_up(node) && (is_out || !view.may_have(node, disk))
         })
     }
 
     pub(crate) fn note_devices(&self, node: NodeId, devices: Vec<(DiskId, u64)>) {
-        self.update(|beliefs| beliefs.devices.insert(node, devices));
+        self.update(|view| view.devices.insert(node, devices));
     }
 
     pub(crate) fn pinged(&self, node: NodeId, answer: Option<PingReply>, now: Monotonic) {
-        self.update(|beliefs| {
-            let was_up = beliefs.is_up(node);
-            let belief = beliefs.nodes.entry(node).or_default();
+        self.update(|view| {
+            let was_up = view.is_up(node);
+            let belief = view.nodes.entry(node).or_default();
             let Some(answer) = answer else {
                 belief.pings_lost = belief.pings_lost.saturating_add(1);
                 return;
             };
             let (is_starting, answered) = (answer.map_epoch == 0, Some(now));
-            *belief = NodeBelief { is_starting, answered, ..NodeBelief::default() };
+            *belief = NodeHealth { is_starting, answered, ..NodeHealth::default() };
             for status in answer.disks {
                 let Ok(id) = <[u8; 16]>::try_from(&status.disk[..]) else {
                     continue;
                 };
-                let disk = beliefs.disks.entry(DiskId(u128::from_be_bytes(id))).or_default();
-                disk.named = Some(now);
+                let disk = view.disks.entry(DiskId(u128::from_be_bytes(id))).or_default();
+                disk.listed = Some(now);
                 (disk.out, disk.opening) = (status.out, status.opening);
                 if !status.out {
                     disk.seen = Some(now);
@@ -563,7 +558,7 @@ impl Health {
                 disk.used_per_mille = used_per_mille(status.capacity_bytes, status.free_bytes);
                 // A disk that is out of service has no measurement.
                 let free_bytes = (status.capacity_bytes > 0).then_some(status.free_bytes);
-                disk.look_at_room(free_bytes, now);
+                disk.update_free_space(free_bytes, now);
                 if !status.out {
                     disk.shard_bytes = status.shard_bytes;
                     disk.move_bytes_per_second = match status.work_bytes_per_second {
@@ -593,7 +588,7 @@ fn late_from(usual: Duration) -> Duration {
     usual * SLOW_TIMES + SLOW_BY
 }
 
-impl Beliefs {
+impl HealthView {
     /// The disks with slow writes, except those that are much emptier than the rest. At most a
     /// quarter of the disks can be slow: a latency shared by more is normal for the cluster, and
     /// the others could not carry the load alone.
@@ -609,7 +604,7 @@ impl Beliefs {
         let usually_used = used.get(used.len() / 2).copied().unwrap_or_default();
         let mut slow = BTreeSet::new();
         for (&id, disk) in &mut self.disks {
-            disk.write_pace.judge(usual, now);
+            disk.write_pace.evaluate(usual, now);
             let is_behind = disk.used_per_mille + BEHIND_MAX_PER_MILLE < usually_used;
             if disk.write_pace.slow_until.is_some() && !is_behind {
                 slow.insert(id);
@@ -619,9 +614,9 @@ impl Beliefs {
     }
 
     fn is_healthy(&self, node: NodeId, disk: DiskId) -> bool {
-        let responds = |node: &NodeBelief| node.pings_lost == 0 && !node.is_starting;
-        let works = |disk: &DiskBelief| {
-            let answers = disk.answered.is_some() && disk.answered >= disk.named && !disk.out;
+        let responds = |node: &NodeHealth| node.pings_lost == 0 && !node.is_starting;
+        let works = |disk: &DiskHealth| {
+            let answers = disk.answered.is_some() && disk.answered >= disk.listed && !disk.out;
             answers && !disk.unwritable && !disk.fails_reads && disk.full.is_none()
         };
         self.may_have(node, disk)
@@ -638,8 +633,8 @@ impl Beliefs {
     /// directory it no longer knows.
     fn may_have(&self, node: NodeId, disk: DiskId) -> bool {
         let answered = self.nodes.get(&node).and_then(|node| node.answered);
-        let named = self.disks.get(&disk).and_then(|disk| disk.named);
-        self.is_up(node) && named >= answered
+        let listed = self.disks.get(&disk).and_then(|disk| disk.listed);
+        self.is_up(node) && listed >= answered
     }
 }
 
@@ -653,7 +648,7 @@ mod tests {
     #[test]
     fn one_lost_ping_is_no_death_but_a_refused_connection_is() {
         let (health, node) = (Health::default(), NodeId(1));
-        let is_up = || health.with(|beliefs| beliefs.is_up(node));
+        let is_up = || health.with(|view| view.is_up(node));
         assert!(is_up(), "nothing is known of it yet");
         health.pinged(node, None, Monotonic::default());
         assert!(is_up());
@@ -674,21 +669,20 @@ mod tests {
             let answer = PingReply { disks: vec![status], ..PingReply::default() };
             health.pinged(node, Some(answer), Monotonic::default());
         };
-        assert!(!health.lacks_room(disk, 1), "nothing is known of it yet");
+        assert!(!health.lacks_space(disk, 1), "nothing is known of it yet");
         says(1 << 30, 1 << 20);
-        assert!(!health.lacks_room(disk, 1 << 19) && health.lacks_room(disk, 1 << 20));
+        assert!(!health.lacks_space(disk, 1 << 19) && health.lacks_space(disk, 1 << 20));
         health.filled(disk, 1000);
-        assert!(health.lacks_room(disk, 1000) && !health.lacks_room(disk, 999));
+        assert!(health.lacks_space(disk, 1000) && !health.lacks_space(disk, 999));
         says(0, 0);
-        assert!(!health.lacks_room(disk, 1000), "one that is out says nothing of its room");
+        assert!(!health.lacks_space(disk, 1000), "one that is out says nothing of its room");
     }
 
     #[test]
     fn a_full_disk_is_left_alone_until_it_has_got_room() {
         let (health, node, disk) = (Health::default(), NodeId(1), DiskId(7));
-        let full_from = || {
-            health.with(|beliefs| beliefs.disks[&disk].full.as_ref().map(|full| full.from_bytes))
-        };
+        let full_from =
+            || health.with(|view| view.disks[&disk].full.as_ref().map(|full| full.from_bytes));
         let full_after = |seconds, free_bytes| {
             let id = disk.0.to_be_bytes().to_vec().into();
             let capacity_bytes = 1 << 30;

@@ -3,7 +3,7 @@
 //!
 //! A node is *silent* once a call has waited [`SILENCE_MAX`] for it and it has answered no other
 //! call in that time. All calls that are waiting for it then try another node at once. The state
-//! ends with the next answer or after [`BELIEVED_FOR`], because a node that all others report as
+//! ends with the next answer or after [`SILENT_FOR`], because a node that all others report as
 //! leader must eventually be tried again. It affects only routing, never correctness.
 
 use ashlar_host::Monotonic;
@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 /// Shorter than the time after which the voters replace a slow leader (1.2 s), longer than a sync on a busy disk.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// How long a node counts as silent. Longer than the rest of an election.
-const BELIEVED_FOR: Duration = Duration::from_millis(1500);
+const SILENT_FOR: Duration = Duration::from_millis(1500);
 
 /// The last answer and silence state of each address.
 #[derive(Debug, Default)]
@@ -62,13 +62,13 @@ impl Silence {
 
     /// Checks whether the node has become silent for a call sent at `sent`. If so, marks it and
     /// wakes all waiting calls.
-    pub(crate) fn judge(&self, address: &str, sent: Monotonic, now: Monotonic) -> bool {
+    pub(crate) fn detect(&self, address: &str, sent: Monotonic, now: Monotonic) -> bool {
         if now < self.silent_from(address, sent) {
             return false;
         }
         metrics::counter!("ashlar_client_silent_nodes_total").increment(1);
         tracing::info!(address, "a metadata node is not responding; trying other nodes");
-        self.update(address, |heard| Heard { silent_until: Some(now + BELIEVED_FOR), ..heard });
+        self.update(address, |heard| Heard { silent_until: Some(now + SILENT_FOR), ..heard });
         self.noticed.notify_waiters();
         true
     }
@@ -105,19 +105,19 @@ mod tests {
     fn a_node_is_silent_only_when_nothing_at_all_was_heard_while_a_call_waited() {
         let silence = Silence::default();
         silence.heard(NODE, at(700));
-        assert!(!silence.judge(NODE, at(0), at(1600)), "another call was answered meanwhile");
+        assert!(!silence.detect(NODE, at(0), at(1600)), "another call was answered meanwhile");
         assert!(!silence.is_silent(NODE, at(1600)));
-        assert!(silence.judge(NODE, at(0), at(1700)));
+        assert!(silence.detect(NODE, at(0), at(1700)));
         assert!(silence.is_silent(NODE, at(1700)) && !silence.is_silent("n2:7000", at(1700)));
-        assert!(!silence.judge(NODE, at(1700), at(2600)), "a later call has not waited yet");
+        assert!(!silence.detect(NODE, at(1700), at(2600)), "a later call has not waited yet");
     }
 
     #[test]
     fn the_belief_ends_with_an_answer_or_after_a_while() {
         let silence = Silence::default();
-        assert!(silence.judge(NODE, at(0), at(1000)));
+        assert!(silence.detect(NODE, at(0), at(1000)));
         assert!(silence.is_silent(NODE, at(2499)) && !silence.is_silent(NODE, at(2500)));
-        assert!(silence.judge(NODE, at(2500), at(3500)), "it is asked again and found so again");
+        assert!(silence.detect(NODE, at(2500), at(3500)), "it is asked again and found so again");
         silence.heard(NODE, at(3600));
         assert!(!silence.is_silent(NODE, at(3600)));
     }
