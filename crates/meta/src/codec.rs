@@ -289,7 +289,7 @@ const OWN_VERSION_FOLLOWS: u8 = 0;
 /// The `Created` version for a range created by a split.
 const CREATED_VERSION: u8 = 2;
 /// The `Created` version for a reinitialised replica.
-const CREATED_ANEW_VERSION: u8 = 3;
+const CREATED_REINITIALISED_VERSION: u8 = 3;
 
 /// Encodes a `Created` record in the oldest version that can hold it, so that older releases can
 /// read it where possible.
@@ -297,17 +297,17 @@ pub(crate) fn created_bytes(
     cluster: ClusterId,
     descriptor: &RangeDescriptor,
     origin: Option<&Origin>,
-    anew_at: Option<u64>,
+    reinitialised_at: Option<u64>,
 ) -> Bytes {
     let mut to = BytesMut::new();
     to.put_u128_le(cluster.0);
-    if let Some(index) = anew_at {
+    if let Some(index) = reinitialised_at {
         let has_origin = u8::from(origin.is_some());
-        to.put_slice(&[OWN_VERSION_FOLLOWS, CREATED_ANEW_VERSION, has_origin]);
+        to.put_slice(&[OWN_VERSION_FOLLOWS, CREATED_REINITIALISED_VERSION, has_origin]);
         to.put_u64_le(index);
     }
     if let Some(Origin { parent, split, membership, inherited }) = origin {
-        if anew_at.is_none() {
+        if reinitialised_at.is_none() {
             to.put_slice(&[OWN_VERSION_FOLLOWS, CREATED_VERSION]);
         }
         to.put_u8(u8::from(*inherited));
@@ -326,21 +326,21 @@ pub(crate) fn read_created(bytes: Bytes) -> Result<StoredCreated, BadBytes> {
     let what = "replica creation record";
     let mut fields = Fields::new(what, bytes);
     let cluster = ClusterId(fields.u128()?);
-    let (mut has_origin, mut anew_at) = (false, None);
+    let (mut has_origin, mut reinitialised_at) = (false, None);
     if fields.bytes.first() == Some(&OWN_VERSION_FOLLOWS) {
         fields.u8()?;
         has_origin = true;
-        if fields.bytes.first() == Some(&CREATED_ANEW_VERSION) {
+        if fields.bytes.first() == Some(&CREATED_REINITIALISED_VERSION) {
             fields.u8()?;
             has_origin = fields.flag()?;
-            anew_at = Some(fields.u64()?);
+            reinitialised_at = Some(fields.u64()?);
         } else {
             fields.version(CREATED_VERSION)?;
         }
     }
     let origin = has_origin.then(|| read_origin(&mut fields)).transpose()?;
     let descriptor = decode(&fields.bytes).map_err(|error| bad(what, error.to_string()))?;
-    Ok(StoredCreated { cluster, descriptor, origin, anew_at })
+    Ok(StoredCreated { cluster, descriptor, origin, reinitialised_at })
 }
 
 /// The split that created a range.
@@ -362,7 +362,7 @@ pub(crate) struct StoredCreated {
     pub(crate) cluster: ClusterId,
     pub(crate) descriptor: RangeDescriptor,
     pub(crate) origin: Option<Origin>,
-    pub(crate) anew_at: Option<u64>,
+    pub(crate) reinitialised_at: Option<u64>,
 }
 
 fn read_origin(fields: &mut Fields) -> Result<Origin, BadBytes> {
@@ -387,8 +387,8 @@ pub(crate) struct Envelope {
     pub(crate) to_boot: Boot,
 }
 
-fn sealed(envelope: &Envelope, room: usize) -> BytesMut {
-    let mut to = BytesMut::with_capacity(65 + room);
+fn sealed(envelope: &Envelope, capacity: usize) -> BytesMut {
+    let mut to = BytesMut::with_capacity(65 + capacity);
     to.put_u8(MESSAGE_VERSION);
     to.put_u128_le(envelope.cluster.0);
     to.put_u64_le(envelope.from);
@@ -566,8 +566,8 @@ const HEARTBEAT_BYTES_MAX: usize = 8 + 3 * 17;
 
 fn append_bytes(envelope: &Envelope, request: &AppendEntriesRequest<Types>) -> Bytes {
     let payloads: Vec<Bytes> = request.entries.iter().map(payload_bytes).collect();
-    let room: usize = payloads.iter().map(|payload| payload.len() + 20).sum();
-    let mut to = sealed(envelope, 64 + room);
+    let capacity: usize = payloads.iter().map(|payload| payload.len() + 20).sum();
+    let mut to = sealed(envelope, 64 + capacity);
     to.put_u8(ASK_APPEND);
     put_vote(&mut to, &request.vote);
     put_optional_log_id(&mut to, request.prev_log_id);

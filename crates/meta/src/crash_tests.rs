@@ -99,7 +99,8 @@ impl Replica {
         let versions = Versions::default();
         let state = State::open(&host, map, descriptor(), snapshots, wal.clone(), versions);
         let state = Arc::new(state.expect("a snapshot that has its name is whole"));
-        let births = Births { cluster: ClusterId(1), node: NodeId(1), nursery: Arc::default() };
+        let births =
+            Births { cluster: ClusterId(1), node: NodeId(1), creation_queue: Arc::default() };
         let mut machine = Machine::new(state.clone(), births, None).expect("the map can be read");
         let mut log = LogStore::new(wal, RANGE, None, host.clock.clone());
         let last = log.get_log_state().await.expect("readable").last_log_id;

@@ -56,9 +56,9 @@ const QUEUE_BYTES_MAX: usize = 16 << 20;
 /// Reads that may wait for a confirmation.
 const QUEUE_READS_MAX: usize = 8192;
 /// After this long, a command's outcome is reported as unknown. Longer than an election.
-const COMMAND_PATIENCE: Duration = Duration::from_secs(10);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for confirming a read. Reads are safe to retry.
-const READ_PATIENCE: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// A new leader needs a few milliseconds to confirm its quorum.
 const RETRY_SOON_MS: u32 = 5;
 const RETRY_LATER_MS: u32 = 50;
@@ -108,19 +108,19 @@ struct Queued {
     /// The range epoch that the caller expects.
     epoch: Epoch,
     proposal: Proposal,
-    room: Room,
+    share: QueueShare,
     submission: Submission,
     done: oneshot::Sender<Result<Done, NotDone>>,
 }
 
 /// A command's share of the queue's byte limit. Released on drop, however the command leaves the
 /// queue.
-struct Room {
+struct QueueShare {
     bytes: usize,
     waiting_bytes: Arc<AtomicUsize>,
 }
 
-impl Room {
+impl QueueShare {
     /// Returns `None` if the queue is at its limit. The check ignores the new command's size, so a
     /// large command is admitted as readily as a small one.
     fn take(waiting_bytes: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
@@ -130,7 +130,7 @@ impl Room {
     }
 }
 
-impl Drop for Room {
+impl Drop for QueueShare {
     fn drop(&mut self) {
         self.waiting_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -150,9 +150,9 @@ pub(crate) struct Group {
     pub(crate) health: GroupHealth,
     /// For a replica that was reinitialised empty: an index committed while it was not a member. It
     /// has forgotten its votes and acknowledgements up to there.
-    anew_at: Option<u64>,
+    reinitialised_at: Option<u64>,
     /// False while voting is unsafe: after a torn tail, which may have held a vote; while a
-    /// reinitialised replica has not reached `anew_at`; and before `lease_end`.
+    /// reinitialised replica has not reached `reinitialised_at`; and before `lease_end`.
     may_vote: AtomicBool,
     /// The end of any read lease that this replica may have granted before it restarted.
     lease_end: Monotonic,
@@ -165,12 +165,12 @@ pub(crate) struct Group {
     /// The entry at which all replicas last had the same state hash.
     pub(crate) agreed: Mutex<Option<u64>>,
     /// A term, and the number of leadership transfers ordered to each voter in it.
-    told_to_lead: Mutex<(u64, BTreeMap<u64, u32>)>,
+    transfer_orders: Mutex<(u64, BTreeMap<u64, u32>)>,
     /// Set while replicas disagree and no state has a majority (R4). Writes are rejected with this
     /// reason.
     disputed: Mutex<Option<String>>,
     /// The number of consecutive checks that found no majority of voters with enough free space.
-    full_looks: AtomicU8,
+    full_checks: AtomicU8,
     commands: mpsc::Sender<Queued>,
     /// The total size of the queued commands.
     waiting_bytes: Arc<AtomicUsize>,
@@ -197,13 +197,13 @@ impl Group {
         host: &Host,
         raft: Raft,
         state: Arc<State>,
-        (health, anew_at): (GroupHealth, Option<u64>),
+        (health, reinitialised_at): (GroupHealth, Option<u64>),
         lease: Option<Duration>,
     ) -> Arc<Self> {
         let (commands, queued) = mpsc::channel(QUEUE_COMMANDS_MAX);
         let (reads, waiting) = mpsc::channel(QUEUE_READS_MAX);
         let is_torn = health == GroupHealth::TornTail && !bug!("torn-replica-votes");
-        let may_have_voted = is_torn || has_forgotten(&state, anew_at);
+        let may_have_voted = is_torn || has_forgotten(&state, reinitialised_at);
         let now = host.clock.now();
         let granted = lease.filter(|_| has_followed(&state, *raft.node_id()));
         let lease_end = now + granted.unwrap_or_default();
@@ -213,7 +213,7 @@ impl Group {
             raft: raft.clone(),
             state,
             health,
-            anew_at,
+            reinitialised_at,
             may_vote: AtomicBool::new(may_vote),
             lease_end,
             heard: Mutex::new(now),
@@ -221,9 +221,9 @@ impl Group {
             sleep: Mutex::default(),
             has_lease_reads: lease.is_some(),
             agreed: Mutex::default(),
-            told_to_lead: Mutex::default(),
+            transfer_orders: Mutex::default(),
             disputed: Mutex::default(),
-            full_looks: AtomicU8::new(0),
+            full_checks: AtomicU8::new(0),
             commands,
             waiting_bytes: Arc::default(),
             reads,
@@ -269,20 +269,20 @@ impl Group {
         if let Some(why) = self.disputed() {
             return Err(busy(RETRY_DISPUTED_MS, why));
         }
-        let room = Room::take(&self.waiting_bytes, bytes).ok_or_else(|| {
+        let share = QueueShare::take(&self.waiting_bytes, bytes).ok_or_else(|| {
             busy(RETRY_LATER_MS, "the range's write queue has reached its size limit")
         })?;
         self.wake_with_lease().await;
         let (done, end) = oneshot::channel();
-        let queued = Queued { epoch, proposal, room, submission: submission.clone(), done };
+        let queued = Queued { epoch, proposal, share, submission: submission.clone(), done };
         self.commands
             .try_send(queued)
             .map_err(|_| busy(RETRY_LATER_MS, "the range's write queue is full"))?;
         // Callers fail over within a second, so these seeded bugs need a short timeout to be
         // visible.
         let is_hasty = bug!("late-is-not-proposed") || bug!("acknowledged-before-commit");
-        let patience = if is_hasty { Duration::from_millis(500) } else { COMMAND_PATIENCE };
-        match self.host.clock.timeout(patience, end).await {
+        let timeout = if is_hasty { Duration::from_millis(500) } else { COMMAND_TIMEOUT };
+        match self.host.clock.timeout(timeout, end).await {
             Ok(Ok(result)) => result,
             _ if submission.withdraw() || bug!("late-is-not-proposed") => {
                 Err(busy(RETRY_LATER_MS, "the command timed out in the write queue"))
@@ -306,7 +306,7 @@ impl Group {
         self.reads
             .try_send(done)
             .map_err(|_| busy(RETRY_LATER_MS, "the range's read queue is full"))?;
-        match self.host.clock.timeout(READ_PATIENCE, confirmed).await {
+        match self.host.clock.timeout(READ_TIMEOUT, confirmed).await {
             Ok(Ok(result)) => result,
             _ => Err(busy(RETRY_LATER_MS, "timed out waiting for the leader to confirm the read")),
         }
@@ -326,23 +326,26 @@ impl Group {
     /// Starts an election if this node may vote. openraft does not check that for triggered
     /// elections, and a node that has lost a vote could vote twice in one term (R1). Returns
     /// `false` if the group has stopped.
-    pub(crate) async fn stand(&self, asks_first: bool) -> bool {
+    pub(crate) async fn stand(&self, pre_vote: bool) -> bool {
         if self.may_vote() {
             self.wake();
-            return self.raft.trigger().elect(asks_first).await.is_ok();
+            return self.raft.trigger().elect(pre_vote).await.is_ok();
         }
         self.stopped().is_none()
     }
 
     /// Handles a leadership transfer request. The target campaigns at once, without a check by
     /// openraft, so a target that may have forgotten a vote must decline (R1).
-    pub(crate) async fn take_order(
+    pub(crate) async fn handle_transfer(
         &self,
         order: TransferLeaderRequest<Types>,
     ) -> Result<(), String> {
         let is_heir = order.to_node_id() == self.raft.node_id();
         let is_torn = self.health == GroupHealth::TornTail;
-        if is_heir && !self.may_vote() && (is_torn || has_forgotten(&self.state, self.anew_at)) {
+        if is_heir
+            && !self.may_vote()
+            && (is_torn || has_forgotten(&self.state, self.reinitialised_at))
+        {
             return Err("the replica cannot become leader until it has caught up".to_owned());
         }
         self.wake_for_transfer();
@@ -351,16 +354,16 @@ impl Group {
     }
 
     /// Transfers leadership to `heir`. The range accepts no commands until a leader is elected.
-    pub(crate) async fn tell_to_lead(&self, heir: u64) -> Result<(), String> {
+    pub(crate) async fn order_transfer(&self, heir: u64) -> Result<(), String> {
         let term = self.raft.metrics().borrow_watched().current_term;
-        self.note_told(term, heir);
+        self.note_transfer(term, heir);
         self.wake_for_transfer();
         let told = self.raft.trigger().transfer_leader(heir).await;
         told.map_err(|error| error.to_string())
     }
 
-    fn note_told(&self, term: u64, heir: u64) {
-        let mut told = self.told_to_lead.lock();
+    fn note_transfer(&self, term: u64, heir: u64) {
+        let mut told = self.transfer_orders.lock();
         if told.0 != term {
             *told = (term, BTreeMap::new());
         }
@@ -370,19 +373,19 @@ impl Group {
     /// Whether a leadership transfer was ordered in the current term.
     pub(crate) fn has_ordered_transfer(&self) -> bool {
         let term = self.raft.metrics().borrow_watched().current_term;
-        let told = self.told_to_lead.lock();
+        let told = self.transfer_orders.lock();
         told.0 == term && !told.1.is_empty()
     }
 
     /// The number of transfers to `heir` ordered in `term`.
-    pub(crate) fn times_told(&self, term: u64, heir: u64) -> u32 {
-        let told = self.told_to_lead.lock();
+    pub(crate) fn transfer_attempts(&self, term: u64, heir: u64) -> u32 {
+        let told = self.transfer_orders.lock();
         let times = told.1.get(&heir).filter(|_| told.0 == term);
         times.copied().unwrap_or_default()
     }
 
     /// Enables voting, unless a lease may still be running or a reinitialised replica has not
-    /// reached `anew_at`. That replica's vote is not needed earlier (see `members`).
+    /// reached `reinitialised_at`. That replica's vote is not needed earlier (see `members`).
     ///
     /// After a torn tail, call this only once the replica has caught up with a leader's commit
     /// index, or no leader has appeared for so long that all replicas must have lost power
@@ -391,7 +394,7 @@ impl Group {
         let is_torn = self.health == GroupHealth::TornTail;
         let is_lame = || is_torn && bug!("torn-and-never-votes-again");
         let is_promised = || self.host.clock.now() < self.lease_end;
-        let has_forgotten = || has_forgotten(&self.state, self.anew_at);
+        let has_forgotten = || has_forgotten(&self.state, self.reinitialised_at);
         if self.may_vote() || is_promised() || has_forgotten() || is_lame() {
             return;
         }
@@ -417,13 +420,13 @@ impl Group {
     pub(crate) fn begins_with_snapshot(&self) -> bool {
         let has_nothing =
             || self.state.newest().is_none() && matches!(self.state.applied(), Ok(None) | Err(_));
-        self.anew_at.is_some() && has_nothing() && !bug!("anew-from-the-first-entry")
+        self.reinitialised_at.is_some() && has_nothing() && !bug!("anew-from-the-first-entry")
     }
 
     /// Whether this replica may have acknowledged `index` before it was reinitialised. Leaders
     /// discard its progress when they remove it, so later indexes cannot be affected.
-    pub(crate) fn is_of_former_life(&self, index: u64) -> bool {
-        self.anew_at.is_some_and(|anew_at| index <= anew_at)
+    pub(crate) fn predates_reinitialisation(&self, index: u64) -> bool {
+        self.reinitialised_at.is_some_and(|reinitialised_at| index <= reinitialised_at)
     }
 
     /// Why this replica rejects writes as leader.
@@ -439,15 +442,15 @@ impl Group {
     /// Whether this node leads and must reject commands that add rows. Requires two checks, because
     /// a new leader has not heard from its followers at the first.
     pub(crate) fn is_full(&self) -> bool {
-        let is_full = self.full_looks.load(Ordering::Relaxed) > 1;
+        let is_full = self.full_checks.load(Ordering::Relaxed) > 1;
         is_full && self.leader() == Some(NodeId(*self.raft.node_id()))
     }
 
     /// Records whether a check found no majority of voters with enough free space.
     pub(crate) fn note_full(&self, is_full: bool) {
-        let looks = self.full_looks.load(Ordering::Relaxed);
+        let looks = self.full_checks.load(Ordering::Relaxed);
         let looks = if is_full { looks.saturating_add(1) } else { 0 };
-        self.full_looks.store(looks, Ordering::Relaxed);
+        self.full_checks.store(looks, Ordering::Relaxed);
     }
 
     /// A leader's append has arrived.
@@ -500,14 +503,18 @@ impl Group {
     }
 }
 
-/// Whether a reinitialised replica's log has not yet reached `anew_at`, and so may lack its own
+/// Whether a reinitialised replica's log has not yet reached `reinitialised_at`, and so may lack its own
 /// removal. With such a log it would vote for any candidate, including one with an obsolete
 /// membership. The two could then overwrite acknowledged entries (R1, R5).
-fn has_forgotten(state: &State, anew_at: Option<u64>) -> bool {
-    let Some(anew_at) = anew_at.filter(|&anew_at| anew_at != NEVER_HERE) else { return false };
+fn has_forgotten(state: &State, reinitialised_at: Option<u64>) -> bool {
+    let Some(reinitialised_at) =
+        reinitialised_at.filter(|&reinitialised_at| reinitialised_at != NEVER_HERE)
+    else {
+        return false;
+    };
     let stored = state.wal.state(state.range);
     let purged = stored.purged.map(|(upto, _)| upto);
-    stored.last.map(|(last, _)| last).max(purged) < Some(anew_at)
+    stored.last.map(|(last, _)| last).max(purged) < Some(reinitialised_at)
 }
 
 /// Whether the stored vote shows that the replica followed another node.
@@ -651,14 +658,14 @@ impl Waiting {
         let epoch = first.epoch;
         let mut candidate = Some(first);
         while let Some(queued) = candidate {
-            let is_full = bytes > 0 && bytes + queued.room.bytes > BATCH_BYTES_MAX;
+            let is_full = bytes > 0 && bytes + queued.share.bytes > BATCH_BYTES_MAX;
             let is_apart = queued.proposal.is_alone() && !batch.is_empty();
             if queued.epoch != epoch || is_full || is_apart {
                 self.next = Some(queued);
                 break;
             }
             let is_alone = queued.proposal.is_alone();
-            bytes += queued.room.bytes;
+            bytes += queued.share.bytes;
             if queued.submission.claim() {
                 batch.push(queued);
             }
@@ -749,15 +756,18 @@ pub(crate) mod tests {
         Queued {
             epoch: Epoch(epoch),
             proposal: Proposal::Range(Box::new(command)),
-            room: Room::take(&Arc::default(), bytes).expect("nothing else waits"),
+            share: QueueShare::take(&Arc::default(), bytes).expect("nothing else waits"),
             submission: Submission::default(),
             done: oneshot::channel().0,
         }
     }
 
     /// The only voter of a bootstrapped range.
-    pub(crate) async fn only_voter(health: GroupHealth, anew_at: Option<u64>) -> Arc<Group> {
-        voter_of_before((health, anew_at), None).await
+    pub(crate) async fn only_voter(
+        health: GroupHealth,
+        reinitialised_at: Option<u64>,
+    ) -> Arc<Group> {
+        voter_of_before((health, reinitialised_at), None).await
     }
 
     /// As `only_voter`. `heard` is the stored vote and the lease duration.
@@ -786,7 +796,7 @@ pub(crate) mod tests {
         let (map, versions) = (Arc::new(MemMap::default()), Versions::default());
         let state = State::open(&host, map, range, snapshots, wal.clone(), versions);
         let state = Arc::new(state.expect("no snapshot yet"));
-        let births = Births { cluster: ClusterId(7), node, nursery: Arc::default() };
+        let births = Births { cluster: ClusterId(7), node, creation_queue: Arc::default() };
         let machine = Machine::new(state.clone(), births, None).expect("begun");
         let log = LogStore::new(wal, id, None, host.clock.clone());
         let library = library_config(id.to_string(), Timing::default()).expect("valid");
@@ -824,7 +834,7 @@ pub(crate) mod tests {
         let leader = Vote::new_committed(1, 2);
         let past = (GroupHealth::TornTail, None);
         let group = voter_of_before(past, Some((leader, Duration::ZERO))).await;
-        assert!(group.take_order(TransferLeaderRequest::new(leader, 1, None)).await.is_err());
+        assert!(group.handle_transfer(TransferLeaderRequest::new(leader, 1, None)).await.is_err());
         // As the only voter, it would win any election at once.
         group.host.clock.sleep(Duration::from_millis(200)).await;
         assert_eq!(group.raft.metrics().borrow_watched().current_term, 1);
@@ -915,8 +925,8 @@ pub(crate) mod tests {
     async fn l1_waiting_commands_have_a_bound_in_bytes_and_one_beyond_it_passes_alone() {
         let waiting_bytes: Arc<AtomicUsize> = Arc::default();
         let arrives = |bytes| {
-            let room = Room::take(&waiting_bytes, bytes)?;
-            Some(Queued { room, ..queued(1, 0) })
+            let share = QueueShare::take(&waiting_bytes, bytes)?;
+            Some(Queued { share, ..queued(1, 0) })
         };
         let (commands, queue) = mpsc::channel(QUEUE_COMMANDS_MAX);
         let mut waiting = Waiting { queue, next: None };

@@ -67,7 +67,7 @@ pub(crate) struct Sender {
     pub(crate) heartbeats: Arc<Heartbeats>,
     pub(crate) call_limits: Arc<CallLimits>,
     /// The timeout for an append's response.
-    pub(crate) patience: Duration,
+    pub(crate) append_timeout: Duration,
 }
 
 impl Sender {
@@ -270,10 +270,10 @@ impl Peer {
     pub(crate) async fn ask_hashes(
         &self,
         indices: Vec<u64>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Witness, String> {
         // The RPC type only labels errors, as in `ask_refill`.
-        let asked = self.ask(&Message::Hashes(indices), RPCTypes::TransferLeader, patience).await;
+        let asked = self.ask(&Message::Hashes(indices), RPCTypes::TransferLeader, timeout).await;
         read_witness(asked.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
     }
 
@@ -281,11 +281,11 @@ impl Peer {
     pub(crate) async fn ask_refill(
         &self,
         emptied: bool,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<RefillAnswer, String> {
         let message = Message::Refill { emptied };
         // openraft has no RPC type for this call. The type only labels errors.
-        let body = self.ask(&message, RPCTypes::TransferLeader, patience).await;
+        let body = self.ask(&message, RPCTypes::TransferLeader, timeout).await;
         let body = body.map_err(|error| error.to_string())?;
         read_refill_answer(body).map_err(|error| error.to_string())
     }
@@ -348,7 +348,7 @@ impl Peer {
                 }
             });
         let mut client = self.client()?;
-        let span = self.sender.patience;
+        let span = self.sender.append_timeout;
         let opening = async {
             self.sender.heartbeats.wait_for_overdue(self.target).await;
             client.append(frames).await
@@ -359,7 +359,7 @@ impl Peer {
                 _stop: stop,
                 repeats: self.repeats.clone(),
                 waiting,
-                patience: span,
+                append_timeout: span,
                 late: self.late(RPCTypes::AppendEntries, span),
             }),
             Ok(Err(status)) => {
@@ -491,9 +491,9 @@ impl Waiting {
     }
 
     /// Whether an append is pending and the stream has made no progress within the timeout.
-    fn is_late(&self, patience: Duration) -> bool {
+    fn is_late(&self, append_timeout: Duration) -> bool {
         let (count, since) = *self.state.lock();
-        count > 0 && self.clock.now() - since >= patience
+        count > 0 && self.clock.now() - since >= append_timeout
     }
 
     /// Whether no append has been pending for `span`.
@@ -509,7 +509,7 @@ struct AppendAnswers {
     _stop: oneshot::Sender<()>,
     repeats: Arc<commit_notices::Repeats>,
     waiting: Arc<Waiting>,
-    patience: Duration,
+    append_timeout: Duration,
     late: Timeout<Types>,
 }
 
@@ -517,13 +517,13 @@ type AppendAnswer = Result<AppendResult<Types>, RPCError<Types>>;
 
 impl AppendAnswers {
     fn none(peer: &Peer) -> Self {
-        let span = peer.sender.patience;
+        let span = peer.sender.append_timeout;
         Self {
             inbound: None,
             _stop: oneshot::channel().0,
             repeats: peer.repeats.clone(),
             waiting: Arc::new(Waiting::new(peer.sender.host.clock.clone())),
-            patience: span,
+            append_timeout: span,
             late: peer.late(RPCTypes::AppendEntries, span),
         }
     }
@@ -531,12 +531,12 @@ impl AppendAnswers {
     async fn next(&mut self) -> Option<AppendAnswer> {
         let inbound = self.inbound.as_mut()?;
         let answer = loop {
-            let patience = self.waiting.clock.sleep(self.patience);
+            let timer = self.waiting.clock.sleep(self.append_timeout);
             tokio::select! {
                 biased;
                 answer = inbound.message() => break answer,
-                () = patience => {
-                    if self.waiting.is_late(self.patience) {
+                () = timer => {
+                    if self.waiting.is_late(self.append_timeout) {
                         self.inbound = None;
                         return Some(Err(self.late.clone().into()));
                     }
@@ -680,7 +680,7 @@ pub(crate) mod tests {
             boots: Arc::new(Boots::load(wal, 1, Boot { incarnation: 1, nonce: 1 })),
             heartbeats: Arc::default(),
             call_limits: Arc::default(),
-            patience: PATIENCE,
+            append_timeout: PATIENCE,
             host,
         }
     }

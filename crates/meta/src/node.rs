@@ -50,7 +50,7 @@ use crate::group::{Group, NotDone};
 use crate::membership::members;
 use crate::network::Addresses;
 use crate::raft::WatchReceiver;
-use crate::replica::birth::Nursery;
+use crate::replica::birth::CreationQueue;
 use crate::replica::refill::{Damaged, DamagedRange, Reason};
 use ashlar_catalog::{CatalogError, Recount};
 use ashlar_host::{Host, TaskKind};
@@ -132,8 +132,8 @@ impl MetaNode {
         addresses: Addresses,
         beginning: Beginning,
     ) -> Result<Arc<Self>, MetaError> {
-        let nursery = Arc::<Nursery>::default();
-        let opening = Opening::open(host, config, nursery.clone())?;
+        let creation_queue = Arc::<CreationQueue>::default();
+        let opening = Opening::open(host, config, creation_queue.clone())?;
         let founded = opening.found(beginning.formation()).await?;
         let cluster = opening.check_cluster(&founded, &beginning)?;
         let (every, beat) = (opening.config.compare_every, opening.config.timing.heartbeat);
@@ -153,7 +153,8 @@ impl MetaNode {
         let _reclaiming = tasks.spawn(TaskKind::Background("reclaim space"), reclaiming);
         let beating = Box::pin(beat::run(weak.clone(), beat));
         let _beating = tasks.spawn(TaskKind::Background("beat"), beating);
-        let opening = Box::pin(turnover::open_born(weak.clone(), nursery, inner.stopping.clone()));
+        let opening =
+            Box::pin(turnover::open_born(weak.clone(), creation_queue, inner.stopping.clone()));
         let _opening = tasks.spawn(TaskKind::Background("open split ranges"), opening);
         let refilling = Box::pin(resync::run(weak.clone()));
         let _refilling = tasks.spawn(TaskKind::Background("refill ranges"), refilling);

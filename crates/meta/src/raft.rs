@@ -134,7 +134,7 @@ const LOG_KEPT: u64 = 64;
 /// The most entries of one append: `log` also bounds its bytes.
 pub(crate) const APPEND_ENTRIES_MAX: u64 = 64;
 /// The timeout for sending and installing a snapshot.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(600);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Builds and validates openraft's configuration for a group.
 pub(crate) fn library_config(
@@ -147,7 +147,7 @@ pub(crate) fn library_config(
         heartbeat_interval: millis(timing.heartbeat),
         election_timeout_min: millis(timing.election_min),
         election_timeout_max: millis(timing.election_max),
-        install_snapshot_timeout: millis(SNAPSHOT_PATIENCE),
+        install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
         max_payload_entries: APPEND_ENTRIES_MAX,
         // Send a snapshot only if the entries that a follower needs are purged.
         replication_lag_threshold: u64::MAX / 2,

@@ -65,7 +65,7 @@ impl StoreBuilder<Types, LogStore, Machine, ()> for Stores {
             Versions::default(),
         );
         let (cluster, node) = (ClusterId(1), NodeId(1));
-        let births = Births { cluster, node, nursery: Arc::default() };
+        let births = Births { cluster, node, creation_queue: Arc::default() };
         let state = Arc::new(state.expect("no snapshot yet"));
         let machine = Machine::new(state, births, None).expect("empty");
         Ok(((), log, machine))

@@ -3,7 +3,7 @@
 //! Leadership is confirmed before and after responses are held, so the hold does not wait for any data range.
 //! `docs/internals/backup.md` explains why the views of all nodes form a consistent cut.
 
-use super::cut::{Export, Hold, Led, PARTS_AHEAD, SIGN_EVERY, STEP_PATIENCE, confirm};
+use super::cut::{Export, Hold, KEEPALIVE_INTERVAL, Led, PARTS_AHEAD, STEP_TIMEOUT, confirm};
 use crate::group::Group;
 use crate::group::replicas::Replicas;
 use crate::raft::WatchReceiver;
@@ -115,7 +115,7 @@ impl Capture {
         let mut view = self.take_view(&mut steps).await?;
         self.validate().await?;
         loop {
-            match self.next(&mut steps, SIGN_EVERY).await? {
+            match self.next(&mut steps, KEEPALIVE_INTERVAL).await? {
                 Some(Step::Export(range)) => view = self.export(view, RangeId(range)).await?,
                 Some(_) => return Err(out_of_step()),
                 // The view pins disk space. Sending something detects a coordinator that has lost power.
@@ -146,7 +146,7 @@ impl Capture {
         }
         let view = first.state.map.view();
         self.send(Reply::Done(true)).await?;
-        let Some(Step::Release(_)) = self.next(steps, STEP_PATIENCE).await? else {
+        let Some(Step::Release(_)) = self.next(steps, STEP_TIMEOUT).await? else {
             return Err(out_of_step());
         };
         if !holds.into_iter().all(Hold::end) {
@@ -190,7 +190,7 @@ impl Capture {
         let results =
             futures::stream::iter(groups).map(confirm_one).buffer_unordered(CONFIRMATIONS_AT_ONCE);
         let results: Vec<_> =
-            results.take_until(self.host.clock.sleep(STEP_PATIENCE)).collect().await;
+            results.take_until(self.host.clock.sleep(STEP_TIMEOUT)).collect().await;
         results.into_iter().flatten().map(|confirmed| (confirmed.range.id, confirmed)).collect()
     }
 

@@ -43,9 +43,9 @@ use tonic::{Status, Streaming};
 
 /// The timeout for confirming leadership, and for the coordinator's report that all views are
 /// taken.
-pub(crate) const STEP_PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The keepalive interval while a file waits for the coordinator.
-pub(crate) const SIGN_EVERY: Duration = Duration::from_secs(60);
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Bytes of a file in one part.
 const PART_BYTES: usize = 256 * 1024;
 /// An export reads this many rows at a time.
@@ -87,7 +87,7 @@ pub(crate) struct Led {
 
 pub(crate) async fn confirm(group: &Group) -> Result<Led, Status> {
     let asked = group.raft.ensure_linearizable(ReadPolicy::ReadIndex);
-    let answer = group.state.host.clock.timeout(STEP_PATIENCE, asked).await;
+    let answer = group.state.host.clock.timeout(STEP_TIMEOUT, asked).await;
     let answer = answer
         .map_err(|_| Status::unavailable("timed out waiting for a quorum to confirm the leader"))?;
     let read = answer.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -135,7 +135,7 @@ async fn take_part(
     let led = confirm(&group).await?;
     let moment = Moment::of(&group, led.index)?;
     send(parts, Part::Held(moment.epoch.0)).await?;
-    let all_have = clock.timeout(STEP_PATIENCE, steps.message()).await;
+    let all_have = clock.timeout(STEP_TIMEOUT, steps.message()).await;
     let all_have = all_have.map_err(|_| {
         Status::cancelled("timed out waiting for the snapshots of the other ranges")
     })??;
@@ -168,7 +168,7 @@ async fn is_wanted(
     parts: &mpsc::Sender<Result<CutPart, Status>>,
 ) -> Result<bool, Status> {
     loop {
-        match clock.timeout(SIGN_EVERY, steps.next()).await {
+        match clock.timeout(KEEPALIVE_INTERVAL, steps.next()).await {
             Ok(step) => return Ok(step.transpose()?.is_some()),
             Err(_) => send(parts, Part::File(Bytes::new())).await?,
         }
@@ -294,7 +294,7 @@ mod tests {
         assert!(matches!(is_wanted(&*clock, asked, &parts).await, Ok(true)));
         drop(taken);
         let waiting = is_wanted(&*clock, futures::stream::pending(), &parts);
-        let waited = clock.timeout(2 * SIGN_EVERY, waiting).await;
+        let waited = clock.timeout(2 * KEEPALIVE_INTERVAL, waiting).await;
         assert!(matches!(waited, Ok(Err(_))), "{waited:?}");
     }
 }

@@ -81,6 +81,7 @@ fn membership(bytes: Bytes) -> Option<Bytes> {
 }
 
 fn created(bytes: Bytes) -> Option<Bytes> {
-    let StoredCreated { cluster, descriptor, origin, anew_at } = read_created(bytes).ok()?;
-    Some(created_bytes(cluster, &descriptor, origin.as_ref(), anew_at))
+    let StoredCreated { cluster, descriptor, origin, reinitialised_at } =
+        read_created(bytes).ok()?;
+    Some(created_bytes(cluster, &descriptor, origin.as_ref(), reinitialised_at))
 }

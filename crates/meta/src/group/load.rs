@@ -129,7 +129,7 @@ impl Load {
 
     /// The split key, if the range has been busy for long enough. Returning one restarts the
     /// measurement.
-    pub(crate) fn parting_key(
+    pub(crate) fn load_split_key(
         &self,
         epoch: Epoch,
         now: Monotonic,
@@ -137,8 +137,8 @@ impl Load {
     ) -> Option<KeyPoint> {
         let Busy { commands_max, reads_max, lasting } = *busy;
         // Evaluate both, so that both advance their windows.
-        let of_commands = self.commands.parting_key(epoch, now, commands_max, lasting);
-        let of_reads = self.reads.parting_key(epoch, now, reads_max, lasting);
+        let of_commands = self.commands.load_split_key(epoch, now, commands_max, lasting);
+        let of_reads = self.reads.load_split_key(epoch, now, reads_max, lasting);
         of_commands.or(of_reads)
     }
 
@@ -199,7 +199,7 @@ impl Requests {
         }
     }
 
-    fn parting_key(
+    fn load_split_key(
         &self,
         epoch: Epoch,
         now: Monotonic,
@@ -229,7 +229,7 @@ impl Requests {
         if recent.busy.len() < WINDOWS as usize {
             return None;
         }
-        let at = parting_key_of(&recent.busy);
+        let at = balanced_split_key(&recent.busy);
         match at {
             Some(_) => recent.busy.clear(),
             None => drop(recent.busy.pop_front()),
@@ -274,7 +274,7 @@ fn is_busy(count: u64, lasted: Duration, rate_max: u64) -> bool {
 }
 
 /// A key that divides the sample of every window, if there is one.
-fn parting_key_of(windows: &VecDeque<Vec<KeyPoint>>) -> Option<KeyPoint> {
+fn balanced_split_key(windows: &VecDeque<Vec<KeyPoint>>) -> Option<KeyPoint> {
     let mut keys: Vec<&KeyPoint> = windows.iter().flatten().collect();
     keys.sort();
     let at = even_part(&keys)?;
@@ -319,7 +319,7 @@ mod tests {
         (0..90).find_map(|second| {
             note(second);
             let now = Monotonic(Duration::from_secs(from + second + 1));
-            load.parting_key(EPOCH, now, &BUSY).map(|at| (second + 1, at))
+            load.load_split_key(EPOCH, now, &BUSY).map(|at| (second + 1, at))
         })
     }
 
@@ -360,7 +360,7 @@ mod tests {
         assert_eq!(runs(&Load::default(), 0, 100, scattered), None, "as much as it may");
         let load = Load::default();
         let pause = |load: &Load, second| {
-            load.parting_key(EPOCH, Monotonic(Duration::from_secs(second)), &BUSY)
+            load.load_split_key(EPOCH, Monotonic(Duration::from_secs(second)), &BUSY)
         };
         for begun in [0, 70, 140] {
             let busy = (begun..begun + 50).find_map(|second| {
@@ -460,10 +460,10 @@ mod tests {
             let keys: Vec<_> = (0..200).map(|n| key(scattered(second * 200 + n))).collect();
             load.note_commands(epoch, keys.iter());
             let now = Monotonic(Duration::from_secs(second + 1));
-            assert_eq!(load.parting_key(epoch, now, &BUSY), None, "after {second} s");
+            assert_eq!(load.load_split_key(epoch, now, &BUSY), None, "after {second} s");
             // Commands from a caller that has not learned of the split are refused.
             load.note_commands(EPOCH, keys.iter());
-            assert_eq!(load.parting_key(EPOCH, now, &BUSY), None);
+            assert_eq!(load.load_split_key(EPOCH, now, &BUSY), None);
         }
     }
 

@@ -189,7 +189,7 @@ impl Replicas {
 
     /// Cancels a replica's opening. It counts as ending while its state is in use, for example by a
     /// parent that is writing its snapshot.
-    pub(crate) fn wait_no_more(&self, range: RangeId) {
+    pub(crate) fn cancel_waiting(&self, range: RangeId) {
         let waited = self.waiting.lock().remove(&range);
         if let Some(Waiting { state, .. }) = waited {
             let state = Arc::downgrade(&state);

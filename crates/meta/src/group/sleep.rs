@@ -5,7 +5,7 @@
 
 use super::roster::Roster;
 use super::session::Session;
-use super::{Group, READ_PATIENCE};
+use super::{Group, READ_TIMEOUT};
 use crate::raft::{LogId, ReadPolicy, Timing, WatchReceiver};
 use ashlar_host::{Monotonic, TaskKind};
 use ashlar_types::RangeId;
@@ -187,7 +187,7 @@ impl Group {
         let Some(generation) = expired else { return };
         let round = Box::pin(self.raft.get_read_linearizer(ReadPolicy::ReadIndex));
         // After a failure, the request is refused as it is by any leader without a quorum.
-        drop(self.host.clock.timeout(READ_PATIENCE, round).await);
+        drop(self.host.clock.timeout(READ_TIMEOUT, round).await);
         let mut state = self.sleep.lock();
         if state.generation == generation {
             state.needs_lease = false;

@@ -19,7 +19,7 @@ const KEY: u64 = u64::MAX;
 
 /// The kinds of generation mismatch between this node and a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Meeting {
+enum Mismatch {
     /// This node has no replicas, and adopts the peer's generation.
     Follows,
     /// The peer predates the restore. This node's metadata is current, so its operator must not be
@@ -31,7 +31,7 @@ enum Meeting {
     Apart,
 }
 
-impl Meeting {
+impl Mismatch {
     fn of(own: u128, has_replica: bool, theirs: u128) -> Self {
         match (own, theirs) {
             (0, _) if !has_replica => Self::Follows,
@@ -135,7 +135,7 @@ impl Life {
             return true;
         }
         let has_replica = self.wal.as_ref().is_some_and(has_replica);
-        if let Some(advice) = Meeting::of(self.number(), has_replica, number).advice() {
+        if let Some(advice) = Mismatch::of(self.number(), has_replica, number).advice() {
             if self.may_log(advice, now) {
                 tracing::error!(
                     peer,
@@ -195,11 +195,11 @@ mod tests {
     /// their metadata.
     #[test]
     fn d2_nobody_is_told_to_give_up_what_the_cluster_goes_on_from() {
-        assert_eq!(Meeting::of(5, true, 0), Meeting::PeerIsBehind);
-        assert_eq!(Meeting::of(5, false, 0), Meeting::PeerIsBehind);
-        assert_eq!(Meeting::of(0, true, 5), Meeting::IsBehind);
-        assert_eq!(Meeting::of(0, false, 5), Meeting::Follows);
-        assert_eq!(Meeting::of(6, true, 5), Meeting::Apart);
+        assert_eq!(Mismatch::of(5, true, 0), Mismatch::PeerIsBehind);
+        assert_eq!(Mismatch::of(5, false, 0), Mismatch::PeerIsBehind);
+        assert_eq!(Mismatch::of(0, true, 5), Mismatch::IsBehind);
+        assert_eq!(Mismatch::of(0, false, 5), Mismatch::Follows);
+        assert_eq!(Mismatch::of(6, true, 5), Mismatch::Apart);
     }
 
     #[tokio::test]

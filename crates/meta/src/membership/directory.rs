@@ -85,7 +85,7 @@ impl Directory {
     }
 
     /// The ended range that follows `own` in key order and has not been merged yet.
-    pub(crate) fn ended_behind(&self, own: &RangeDescriptor) -> Option<RangeId> {
+    pub(crate) fn ended_successor(&self, own: &RangeDescriptor) -> Option<RangeId> {
         let heard = self.0.lock();
         heard.as_ref()?.ended.get(own.interval.end.as_ref()?).copied()
     }

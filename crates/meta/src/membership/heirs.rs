@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The timeout for a voter's answer. The range still accepts commands during this wait.
-const ANSWER_PATIENCE: Duration = Duration::from_millis(200);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// A response header of `Leaders`. It is separate from `may_lead`, from which callers also learn where a node votes.
 pub(crate) const SLOW_STORE: &str = "ashlar-slow-store";
 
@@ -46,19 +46,19 @@ impl Heirs {
         let leads = now.current_leader == Some(*group.raft.node_id());
         let progress = now.replication.as_ref().filter(|_| leads)?;
         let has = |voter: u64| progress.get(&voter).copied().flatten();
-        self.choose(|voter| group.times_told(now.current_term, voter), has)
+        self.choose(|voter| group.transfer_attempts(now.current_term, voter), has)
     }
 
     /// Prefers voters with fewer failed transfers, then those that confirmed they may lead, then
     /// the longest log.
     fn choose(
         &self,
-        times_told: impl Fn(u64) -> u32,
+        transfer_attempts: impl Fn(u64) -> u32,
         has: impl Fn(u64) -> Option<LogId>,
     ) -> Option<u64> {
         let may = self.0.iter().filter(|(_, may_lead)| **may_lead != Some(false));
         let rank = |&(&voter, may_lead): &(&u64, &Option<bool>)| {
-            (times_told(voter), may_lead.is_none(), Reverse(has(voter)))
+            (transfer_attempts(voter), may_lead.is_none(), Reverse(has(voter)))
         };
         may.min_by_key(rank).map(|(&voter, _)| voter)
     }
@@ -70,7 +70,7 @@ pub(crate) async fn ask_one(sender: &Sender, range: RangeId, voter: u64) -> Opti
     let address = (sender.addresses)(NodeId(voter))?;
     let mut member = MetadataClient::new(sender.dialer.channel(&address, Class::Metadata));
     let asked = member.leaders(LeadersRequest {});
-    let answer = sender.host.clock.timeout(ANSWER_PATIENCE, asked).await.ok()?;
+    let answer = sender.host.clock.timeout(RESPONSE_TIMEOUT, asked).await.ok()?;
     let (headers, said, _) = answer.ok()?.into_parts();
     // Another node may have taken over the address.
     let may_lead = (said.node == voter).then(|| said.may_lead.contains(&range.0));

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The timeout for a membership change. A quorum normally answers within a few heartbeats.
-pub(crate) const CHANGE_PATIENCE: Duration = Duration::from_secs(3);
+pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A replica less than this many entries behind counts as caught up, since a busy log keeps
 /// growing.
 pub(crate) const CAUGHT_UP_ENTRIES: u64 = 64;
@@ -70,9 +70,13 @@ pub(crate) async fn answer(
     };
     let changed = async {
         group.wake_with_lease().await;
-        if emptied { take_in(group, from.0).await } else { take_out(&group.raft, from.0).await }
+        if emptied {
+            add_member(group, from.0).await
+        } else {
+            remove_member(&group.raft, from.0).await
+        }
     };
-    match sender.host.clock.timeout(CHANGE_PATIENCE, changed).await {
+    match sender.host.clock.timeout(CHANGE_TIMEOUT, changed).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(why)) => RefillAnswer::NotYet(why),
         Err(_) => {
@@ -84,7 +88,7 @@ pub(crate) async fn answer(
 /// Answers `Outside` only if a quorum confirms that `from` is not a member, because the replica
 /// then closes.
 async fn is_outside(sender: &Sender, group: &Group, from: NodeId) -> RefillAnswer {
-    let asked = sender.host.clock.timeout(CHANGE_PATIENCE, confirmed(&group.raft)).await;
+    let asked = sender.host.clock.timeout(CHANGE_TIMEOUT, confirmed(&group.raft)).await;
     let members = match asked {
         Ok(Ok(confirmed)) => confirmed.members,
         Ok(Err(why)) => return RefillAnswer::NotYet(why),
@@ -121,7 +125,7 @@ pub(crate) fn is_joint(members: &StoredMembership) -> bool {
     members.membership().get_joint_config().len() > 1
 }
 
-async fn take_out(raft: &Raft, node: u64) -> Result<RefillAnswer, String> {
+async fn remove_member(raft: &Raft, node: u64) -> Result<RefillAnswer, String> {
     if bug!("emptied-while-a-voter") {
         let vote = raft.metrics().borrow_watched().vote;
         return Ok(RefillAnswer::Removed { vote, confirmed: 0 });
@@ -175,7 +179,7 @@ async fn confirmed(raft: &Raft) -> Result<Confirmed, String> {
     Ok(Confirmed { members, vote: metrics.vote, index })
 }
 
-async fn take_in(group: &Group, node: u64) -> Result<RefillAnswer, String> {
+async fn add_member(group: &Group, node: u64) -> Result<RefillAnswer, String> {
     let raft = &group.raft;
     finish(raft).await?;
     let now = members(raft);
@@ -253,7 +257,7 @@ enum Due {
 }
 
 /// Starts the next due membership change in the background, if this node leads.
-pub(crate) fn tend_members(sender: &Sender, directory: &Directory, group: &Arc<Group>) {
+pub(crate) fn reconcile_members(sender: &Sender, directory: &Directory, group: &Arc<Group>) {
     if group.leader() != Some(sender.node) {
         return;
     }
@@ -265,7 +269,7 @@ pub(crate) fn tend_members(sender: &Sender, directory: &Directory, group: &Arc<G
         let _one = one;
         let range = group.range;
         let made = make(&sender, &group, due.clone());
-        match sender.host.clock.timeout(CHANGE_PATIENCE, made).await {
+        match sender.host.clock.timeout(CHANGE_TIMEOUT, made).await {
             Ok(Ok(())) => tracing::info!(%range, ?due, "range membership changed"),
             Ok(Err(why)) => tracing::debug!(%range, ?due, why, "range membership change failed"),
             Err(_) => tracing::debug!(%range, ?due, "range membership change is still in progress"),
@@ -303,7 +307,7 @@ async fn lose_first_entry(group: &Group) -> Result<(), String> {
 async fn hand_over(sender: &Sender, group: &Group, voters: BTreeSet<u64>) -> Result<(), String> {
     let heirs = Heirs::ask(sender, group.range, voters).await;
     let heir = heirs.best(group).ok_or("no other voter can take over leadership")?;
-    group.tell_to_lead(heir).await
+    group.order_transfer(heir).await
 }
 
 /// Whether this node leads a learner that needs a snapshot from after the last split. Without a
@@ -331,7 +335,7 @@ fn due_change(sender: &Sender, directory: &Directory, group: &Group) -> Option<D
     let fresh = directory.wanted_now(group.range, sender.host.clock.now());
     let known = fresh.clone().or_else(|| directory.wanted(group.range));
     let wanted = known.unwrap_or_else(|| group.descriptor().voters.clone());
-    Standing {
+    MembershipStatus {
         own: sender.node.0,
         is_joint: is_joint(&metrics.membership_config),
         voters: members.voter_ids().collect(),
@@ -351,7 +355,7 @@ fn due_change(sender: &Sender, directory: &Directory, group: &Group) -> Option<D
 }
 
 /// The inputs that determine a group's next membership change.
-struct Standing {
+struct MembershipStatus {
     own: u64,
     is_joint: bool,
     voters: BTreeSet<u64>,
@@ -367,7 +371,7 @@ struct Standing {
     is_fresh: bool,
 }
 
-impl Standing {
+impl MembershipStatus {
     /// No voter is removed until all new ones have caught up, so a move to an offline node costs no
     /// fault tolerance.
     fn due(&self) -> Option<Due> {
@@ -425,7 +429,7 @@ pub(crate) async fn settled(
         if !is_wanted(&members(&group.raft)) {
             continue;
         }
-        let asked = sender.host.clock.timeout(CHANGE_PATIENCE, confirmed(&group.raft)).await;
+        let asked = sender.host.clock.timeout(CHANGE_TIMEOUT, confirmed(&group.raft)).await;
         if let Ok(Ok(confirmed)) = asked
             && is_wanted(&confirmed.members)
         {
@@ -440,9 +444,9 @@ mod tests {
     use super::*;
 
     /// Node 1 leads.
-    fn standing(voters: &[u64], caught_up: &[u64], wanted: &[u64]) -> Standing {
+    fn standing(voters: &[u64], caught_up: &[u64], wanted: &[u64]) -> MembershipStatus {
         let set = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
-        Standing {
+        MembershipStatus {
             own: 1,
             is_joint: false,
             voters: set(voters),
@@ -476,9 +480,9 @@ mod tests {
         assert_eq!(standing(&[1, 2], &[4], &[1, 3, 4]).due(), Some(Due::Come(set([4]))));
         assert_eq!(standing(&[1, 2], &[], &[1, 3, 4]).due(), None);
         assert_eq!(standing(&[1, 2, 4], &[3], &[1, 3, 4]).due(), Some(Due::Vote(set([1, 3, 4]))));
-        let old = Standing { is_fresh: false, ..standing(&[1, 2, 3], &[5], &[1, 2]) };
+        let old = MembershipStatus { is_fresh: false, ..standing(&[1, 2, 3], &[5], &[1, 2]) };
         assert_eq!(old.due(), None);
-        let old = Standing { is_fresh: false, ..standing(&[1, 2, 4], &[3], &[1, 2, 3]) };
+        let old = MembershipStatus { is_fresh: false, ..standing(&[1, 2, 4], &[3], &[1, 2, 3]) };
         assert_eq!(old.due(), None, "four of three");
         assert_eq!(standing(&[1, 2], &[], &[]).due(), None, "a range that nobody holds is none");
     }
@@ -506,7 +510,7 @@ mod tests {
 
     #[test]
     fn a_joint_change_is_ended_first_and_a_learner_of_no_use_goes_last() {
-        let joint = Standing { is_joint: true, ..standing(&[1, 2, 3], &[4], &[1, 2, 4]) };
+        let joint = MembershipStatus { is_joint: true, ..standing(&[1, 2, 3], &[4], &[1, 2, 4]) };
         assert_eq!(joint.due(), Some(Due::End));
         assert_eq!(standing(&[1, 2], &[4, 3], &[1, 2, 3]).due(), Some(Due::Come(set([3]))));
         assert_eq!(standing(&[1, 2, 3], &[4], &[1, 2, 3]).due(), Some(Due::Forget(4)));

@@ -58,7 +58,7 @@ impl Sender {
             address,
             envelope: self.envelope(peer),
             clock: self.host.clock.clone(),
-            append_timeout: self.patience,
+            append_timeout: self.append_timeout,
             frames: super::heartbeats::sent_counter(peer),
             state: Mutex::default(),
             sendable: Notify::new(),
@@ -157,7 +157,7 @@ impl HeartbeatStream {
                 }
             };
             let Ok(Some(results)) = message else { return };
-            heartbeats.set_short_of_room(self.peer, results.low_on_space);
+            heartbeats.set_low_on_space(self.peer, results.low_on_space);
             if self.deliver(results).is_none() {
                 return;
             }

@@ -56,7 +56,7 @@ struct Line {
     /// A boot of the peer that lacks the batched call. Its next boot may be upgraded.
     apart: Option<Boot>,
     /// Whether the peer last reported free space below its reserve.
-    is_short_of_room: bool,
+    is_low_on_space: bool,
     /// Each call holds a receiver while its response headers are overdue.
     overdue: watch::Sender<()>,
     stream: Option<Arc<HeartbeatStream>>,
@@ -81,17 +81,17 @@ impl Heartbeats {
         let mut lines = self.lines();
         let line = lines.entry(peer).or_default();
         // Without this call, the peer could never report that it has space again.
-        (line.apart, line.is_short_of_room) = (Some(boot), false);
+        (line.apart, line.is_low_on_space) = (Some(boot), false);
     }
 
-    pub(super) fn set_short_of_room(&self, peer: u64, is_short: bool) {
-        self.lines().entry(peer).or_default().is_short_of_room = is_short;
+    pub(super) fn set_low_on_space(&self, peer: u64, is_short: bool) {
+        self.lines().entry(peer).or_default().is_low_on_space = is_short;
     }
 
     /// The peers that last reported free space below their reserve.
     pub(crate) fn short_of_room(&self) -> BTreeSet<u64> {
         let lines = self.lines();
-        lines.iter().filter(|(_, line)| line.is_short_of_room).map(|(&peer, _)| peer).collect()
+        lines.iter().filter(|(_, line)| line.is_low_on_space).map(|(&peer, _)| peer).collect()
     }
 
     /// Waits until no call to the peer is overdue. Returns whether it had to wait.
@@ -173,21 +173,25 @@ async fn call(sender: Sender, peer: u64) {
         return;
     }
     let exchanged = exchange(&sender, peer, beats, &mut heard);
-    let rest =
-        match sender.host.clock.timeout(CALL_TIMEOUT_FACTOR * sender.patience, exchanged).await {
-            Ok(Ok(())) => Heard::Nothing("the range is missing or stopped on the peer".to_owned()),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                sender.heartbeats.set_apart(peer, boot);
-                Heard::Apart
+    let rest = match sender
+        .host
+        .clock
+        .timeout(CALL_TIMEOUT_FACTOR * sender.append_timeout, exchanged)
+        .await
+    {
+        Ok(Ok(())) => Heard::Nothing("the range is missing or stopped on the peer".to_owned()),
+        Ok(Err(status)) if status.code() == Code::Unimplemented => {
+            sender.heartbeats.set_apart(peer, boot);
+            Heard::Apart
+        }
+        Ok(Err(status)) => Heard::Nothing(status.to_string()),
+        Err(late) => {
+            if let Some(address) = (sender.addresses)(NodeId(peer)) {
+                sender.dialer.heartbeat_timed_out(&address);
             }
-            Ok(Err(status)) => Heard::Nothing(status.to_string()),
-            Err(late) => {
-                if let Some(address) = (sender.addresses)(NodeId(peer)) {
-                    sender.dialer.heartbeat_timed_out(&address);
-                }
-                Heard::Nothing(late.to_string())
-            }
-        };
+            Heard::Nothing(late.to_string())
+        }
+    };
     for unanswered in heard.into_iter().flatten() {
         drop(unanswered.send(rest.clone()));
     }
@@ -206,7 +210,7 @@ async fn exchange(
     let body = message_bytes(&sender.envelope(peer), &Message::Heartbeats(beats));
     let clock = &sender.host.clock;
     let mut sending = pin!(client.heartbeats(Frame { range: 0, body, last: true }));
-    let response = match clock.timeout(sender.patience / 2, &mut sending).await {
+    let response = match clock.timeout(sender.append_timeout / 2, &mut sending).await {
         Ok(response) => response,
         Err(_) => {
             let _overdue = sender.heartbeats.overdue(peer).subscribe();
@@ -216,7 +220,7 @@ async fn exchange(
     let mut frames = match response {
         Ok(response) => {
             let is_short = response.metadata().contains_key(SHORT_OF_ROOM);
-            sender.heartbeats.set_short_of_room(peer, is_short);
+            sender.heartbeats.set_low_on_space(peer, is_short);
             if response.metadata().contains_key(STREAM_OFFER) {
                 sender.open_heartbeat_stream(peer);
             }
@@ -229,7 +233,7 @@ async fn exchange(
         }
     };
     // From here, so that a slow peer still processes the heartbeats before the call is cancelled.
-    let deadline = clock.now() + sender.patience;
+    let deadline = clock.now() + sender.append_timeout;
     let late = |_| Status::deadline_exceeded("the heartbeat timed out");
     while let Some(frame) =
         clock.timeout(deadline - clock.now(), frames.message()).await.map_err(late)??
@@ -279,7 +283,7 @@ pub(crate) mod tests {
     #[derive(Default)]
     pub(crate) struct Follower {
         pub(crate) is_of_earlier_release: AtomicBool,
-        is_short_of_room: AtomicBool,
+        is_low_on_space: AtomicBool,
         calls: AtomicU64,
         streams: AtomicU64,
     }
@@ -335,7 +339,7 @@ pub(crate) mod tests {
                 false => Box::pin(first),
             };
             let mut response = Response::new(frames);
-            if self.0.is_short_of_room.load(Ordering::Relaxed) {
+            if self.0.is_low_on_space.load(Ordering::Relaxed) {
                 response.metadata_mut().insert(SHORT_OF_ROOM, MetadataValue::from_static("1"));
             }
             Ok(response)
@@ -412,7 +416,7 @@ pub(crate) mod tests {
     async fn a_peer_says_whether_its_disk_is_short_of_room_whenever_it_is_heard() {
         let (follower, sender) = pair().await;
         for is_short in [false, true, false] {
-            follower.is_short_of_room.store(is_short, Ordering::Relaxed);
+            follower.is_low_on_space.store(is_short, Ordering::Relaxed);
             assert_eq!(sender.heartbeat(PEER, of(RangeId(1))).await, answer_of(RangeId(1)));
             assert_eq!(sender.heartbeats.short_of_room().contains(&PEER), is_short);
         }
@@ -422,7 +426,7 @@ pub(crate) mod tests {
     #[tokio::test(start_paused = true)]
     async fn l1_a_peer_that_goes_back_to_an_earlier_release_is_not_short_of_room_for_good() {
         let (follower, sender) = pair().await;
-        follower.is_short_of_room.store(true, Ordering::Relaxed);
+        follower.is_low_on_space.store(true, Ordering::Relaxed);
         assert_eq!(sender.heartbeat(PEER, of(RangeId(1))).await, answer_of(RangeId(1)));
         assert!(sender.heartbeats.short_of_room().contains(&PEER));
         follower.is_of_earlier_release.store(true, Ordering::Relaxed);

@@ -41,14 +41,15 @@ impl Sender {
         }
         sent_counter(peer).increment(1);
         let mut client = NodeHeartbeatClient::new(self.dialer.channel(&address, Class::Heartbeats));
-        let (clock, limit) = (&self.host.clock, self.patience / 2);
+        let (clock, limit) = (&self.host.clock, self.append_timeout / 2);
         let mut call = pin!(client.beat(beat));
         let response = match clock.timeout(limit, &mut call).await {
             Ok(response) => response,
             Err(_) => {
                 // A leader that cannot receive must fall silent, also in ranges that wake meanwhile.
                 let _overdue = self.heartbeats.overdue(peer).subscribe();
-                let late = clock.timeout(CALL_TIMEOUT_FACTOR * self.patience - limit, call).await;
+                let late =
+                    clock.timeout(CALL_TIMEOUT_FACTOR * self.append_timeout - limit, call).await;
                 late.map_err(|_| {
                     self.dialer.heartbeat_timed_out(&address);
                     Status::deadline_exceeded("the node heartbeat timed out")
@@ -56,7 +57,7 @@ impl Sender {
             }
         };
         let reply = response?.into_inner();
-        self.heartbeats.set_short_of_room(peer, reply.low_on_space);
+        self.heartbeats.set_low_on_space(peer, reply.low_on_space);
         Ok(reply.awake)
     }
 }

@@ -27,7 +27,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The timeout for a peer's hashes.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -152,7 +152,7 @@ fn is_due(group: &Group) -> bool {
     let state = &group.state;
     let last = state.hash().map(|mark| mark.0);
     let is_new = last.is_some() && last != *group.agreed.lock();
-    let is_doubted = state.is_copy() || state.is_spoilt() || state.is_doubted();
+    let is_doubted = state.is_copy() || state.has_mismatch() || state.is_doubted();
     is_new || group.disputed().is_some() || is_doubted
 }
 
@@ -178,12 +178,12 @@ async fn compare(inner: &Arc<Inner>, group: &Arc<Group>) -> Option<u64> {
         rebuild_alone(inner, &group.state).await;
     }
     let heard = hear(inner, group).await?;
-    if group.state.is_spoilt() && heard.others_agree(inner.node.0) {
+    if group.state.has_mismatch() && heard.others_agree(inner.node.0) {
         let why = "the replica's rows do not match its state hash";
-        inner.begin_to_distrust(group, why);
+        inner.resync_diverged(group, why);
         return None;
     }
-    if group.state.is_spoilt() {
+    if group.state.has_mismatch() {
         // Its snapshots would be rejected, so another leader must supply new replicas.
         inner.hand_over(group).await;
     }
@@ -193,7 +193,7 @@ async fn compare(inner: &Arc<Inner>, group: &Arc<Group>) -> Option<u64> {
 /// Repairs the only replica of a range by rebuilding the store from the previous snapshot and the
 /// log. If those are wrong too, the replica continues with its current rows.
 async fn rebuild_alone(inner: &Inner, state: &Arc<State>) {
-    if !state.keeps_older_snapshot() || !state.is_spoilt() {
+    if !state.keeps_older_snapshot() || !state.has_mismatch() {
         return;
     }
     let verifying = state.clone();
@@ -205,7 +205,7 @@ async fn rebuild_alone(inner: &Inner, state: &Arc<State>) {
     }
     let why = "the replica's rows do not match its state hash";
     if !(verified.is_ok() && state.has_right_snapshot() && inner.rebuild_map(state, why)) {
-        state.go_on_spoilt();
+        state.accept_mismatch();
     }
 }
 
@@ -237,14 +237,14 @@ pub(crate) async fn verify(
     let heard = hear(inner, group).await;
     let own = inner.node.0;
     let verdict = heard.as_ref().map_or(Verdict::Unknown, |heard| heard.verdict(own));
-    let is_spoilt = found.told != found.counted;
-    if is_spoilt && is_alone(group, inner.node) {
+    let has_mismatch = found.told != found.counted;
+    if has_mismatch && is_alone(group, inner.node) {
         // The next comparison has the store rebuilt.
         group.state.note_mismatch();
     }
-    let begins_anew = if is_spoilt && heard.is_some_and(|heard| heard.others_agree(own)) {
+    let begins_anew = if has_mismatch && heard.is_some_and(|heard| heard.others_agree(own)) {
         let why = format!("the replica's rows do not match its state hash at entry {applied}");
-        inner.begin_to_distrust(group, &why);
+        inner.resync_diverged(group, &why);
         true
     } else {
         act(inner, group, &verdict);
@@ -269,7 +269,7 @@ async fn gather(inner: &Inner, group: &Group, voters: BTreeSet<u64>) -> Heard {
     let others = voters.iter().filter(|&&voter| voter != inner.node.0);
     let asked = others.map(|&voter| {
         let (peer, indices) = (peers.peer(voter), indices.clone());
-        async move { (voter, peer.ask_hashes(indices, ANSWER_PATIENCE).await) }
+        async move { (voter, peer.ask_hashes(indices, RESPONSE_TIMEOUT).await) }
     });
     let mut answers = join_all(asked).await;
     // Read the local hashes last, because a snapshot may have replaced the state in the meantime.
@@ -338,7 +338,7 @@ fn act(inner: &Arc<Inner>, group: &Arc<Group>, verdict: &Verdict) -> Option<u64>
         }
         Verdict::Differs { index } => {
             let why = format!("the replica differs from the majority of voters at entry {index}");
-            inner.begin_to_distrust(group, &why);
+            inner.resync_diverged(group, &why);
             None
         }
         Verdict::Divided { index } => {

@@ -21,7 +21,7 @@ const FOUNDING_PERIOD: Duration = Duration::from_millis(50);
 const FOUNDING_PERIOD_MAX: Duration = Duration::from_secs(1);
 /// The initial retry interval after a split. The other replicas open a few milliseconds later, and
 /// requests are waiting.
-const PARTED_PERIOD: Duration = Duration::from_millis(5);
+const SPLIT_PERIOD: Duration = Duration::from_millis(5);
 
 impl Inner {
     /// Has one designated voter of each range campaign until there is a first leader. The voter
@@ -42,8 +42,8 @@ impl Inner {
     pub(super) fn elect_after_split(self: &Arc<Self>, group: Arc<Group>, origin: Option<&Origin>) {
         let parent = origin.and_then(|origin| self.group(origin.parent));
         if parent.is_some_and(|parent| parent.leader() == Some(self.node)) {
-            let asks_first = !members::is_alone(&group, self.node);
-            let task = elect_until_led(self.clone(), group, asks_first, PARTED_PERIOD);
+            let pre_vote = !members::is_alone(&group, self.node);
+            let task = elect_until_led(self.clone(), group, pre_vote, SPLIT_PERIOD);
             let task = Box::pin(task);
             let _electing = self.host.tasks.spawn(TaskKind::Background("first election"), task);
         } else {
@@ -131,18 +131,13 @@ async fn elect_first_leader(node: Arc<Inner>, group: Arc<Group>, founder: Option
     }
 }
 
-/// Campaigns with backoff until there is a leader. `asks_first` runs a pre-vote before raising the
+/// Campaigns with backoff until there is a leader. `pre_vote` runs a pre-vote before raising the
 /// term.
-async fn elect_until_led(
-    node: Arc<Inner>,
-    group: Arc<Group>,
-    asks_first: bool,
-    mut pause: Duration,
-) {
+async fn elect_until_led(node: Arc<Inner>, group: Arc<Group>, pre_vote: bool, mut pause: Duration) {
     let vote = || node.wal.state(group.range).vote;
     let first = vote();
     while group.leader().is_none() && !node.is_stopping() && !node.host.shutdown.is_requested() {
-        if !group.stand(asks_first).await {
+        if !group.stand(pre_vote).await {
             return;
         }
         node.host.clock.sleep(pause).await;

@@ -32,7 +32,7 @@ impl Inner {
     pub(super) fn busy_at(&self, range: RangeId, busy: &Busy) -> Option<KeyPoint> {
         let (group, now) = (self.group(range)?, self.host.clock.now());
         let own = group.descriptor();
-        let at = group.load.parting_key(own.epoch, now, busy)?;
+        let at = group.load.load_split_key(own.epoch, now, busy)?;
         // Misdirected requests may have keys outside the range.
         (own.interval.contains(&at) && own.interval.start != at).then_some(at)
     }

@@ -70,7 +70,7 @@ impl Session {
             if receipt_due.is_terminated() {
                 let sender = &self.service.0.sender;
                 receipt_due =
-                    sender.host.clock.sleep(sender.patience / RECEIPT_DELAY_DIVISOR).fuse();
+                    sender.host.clock.sleep(sender.append_timeout / RECEIPT_DELAY_DIVISOR).fuse();
             }
         };
         if !self.running.is_empty() {
@@ -109,5 +109,5 @@ impl Session {
 async fn answer(node: Arc<Inner>, number: u32, beat: Heartbeat) -> Outcome {
     let group = node.group(beat.range).ok_or(number)?;
     let answer = answer_beat(node.clone(), group, number, beat.append);
-    node.host.clock.timeout(node.sender.patience, answer).await.ok().flatten().ok_or(number)
+    node.host.clock.timeout(node.sender.append_timeout, answer).await.ok().flatten().ok_or(number)
 }

@@ -33,7 +33,7 @@ enum Told {
     /// The peer's release does not store incarnations.
     Forgotten,
     /// The peer did not respond, or refuses this node.
-    InVain,
+    Failed,
 }
 
 /// The incarnation announcer for one process run. Clones represent the same run.
@@ -71,7 +71,7 @@ impl Herald {
             boots: Arc::new(Boots::forgetful(node.0, own)),
             heartbeats: Arc::default(),
             call_limits: Arc::default(),
-            patience: Timing::default().election_min,
+            append_timeout: Timing::default().election_min,
         };
         Self { sender, metadata: None }
     }
@@ -166,10 +166,10 @@ impl Sender {
         };
         // An older release does not know this message type or RPC.
         let forgets = [Code::InvalidArgument, Code::Unimplemented];
-        match self.host.clock.timeout(self.patience, told).await {
+        match self.host.clock.timeout(self.append_timeout, told).await {
             Ok(Ok(())) => Told::Kept,
             Ok(Err(status)) if forgets.contains(&status.code()) => Told::Forgotten,
-            Ok(Err(_)) | Err(_) => Told::InVain,
+            Ok(Err(_)) | Err(_) => Told::Failed,
         }
     }
 

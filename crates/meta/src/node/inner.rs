@@ -4,7 +4,7 @@ use super::journal::Journal;
 use super::open::Opening;
 use super::point_reads::PointReads;
 use super::resting::Stops;
-use super::room::Room;
+use super::room::DiskSpace;
 use crate::error::MetaError;
 use crate::group::Group;
 use crate::group::replicas::Replicas;
@@ -33,7 +33,7 @@ pub(crate) struct Inner {
     pub(super) sender: Sender,
     pub(super) snapshot_log_bytes: u64,
     /// The free space on the metadata disk.
-    pub(super) room: Room,
+    pub(super) room: DiskSpace,
     /// The cached copy of the root's directory.
     pub(super) directory: Directory,
     pub(super) journal: Journal,
@@ -56,7 +56,7 @@ pub(crate) struct Inner {
     /// Replicas whose state hash must be compared, even if they fall asleep first.
     pub(super) uncompared: Mutex<BTreeSet<RangeId>>,
     /// The ended ranges whose keys are free for a merge. They never return to this node.
-    pub(super) made_room: Mutex<BTreeSet<RangeId>>,
+    pub(super) released_keys: Mutex<BTreeSet<RangeId>>,
     /// See `MetaNode::take_read_ranges`.
     pub(super) read_ranges: Mutex<BTreeSet<RangeId>>,
     /// The recent failures of each group, for the restart backoff.

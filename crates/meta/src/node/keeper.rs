@@ -22,7 +22,7 @@ const PERIOD: Duration = Duration::from_millis(250);
 /// How long a replica with a torn tail waits for a leader before voting anyway. If all nodes lose
 /// power together, every tail may be torn; none of those was acknowledged, and an election must be
 /// possible.
-const TORN_TAIL_PATIENCE: Duration = Duration::from_secs(4);
+const TORN_TAIL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Up to this many ranges may each keep the configured amount of log. More ranges share the same
 /// total, because every entry costs memory and startup time.
@@ -73,7 +73,7 @@ pub(crate) async fn run(node: Weak<Inner>) {
         let log_bytes = log_bytes_each(inner.snapshot_log_bytes, groups.len() + asleep);
         groups.extend(sweep.advance(&inner).into_iter().filter_map(|range| inner.group(range)));
         for group in by_turns(groups, look) {
-            look_after(&inner, &group, early == Some(group.range), log_bytes).await;
+            maintain(&inner, &group, early == Some(group.range), log_bytes).await;
         }
         inner.open_due_soon();
         let clock = inner.host.clock.clone();
@@ -140,7 +140,7 @@ fn log_limit(configured: u64, snapshot_bytes: Option<u64>, new_content_bytes: u6
 
 /// Does one round of work for a group. `is_early` requests a snapshot regardless of log size.
 /// `log_bytes` is the minimum log size that triggers one.
-async fn look_after(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_bytes: u64) {
+async fn maintain(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_bytes: u64) {
     let leads = group.leader() == Some(inner.node);
     show_leader(group, leads);
     group.load.look(inner.host.clock.now(), leads);
@@ -148,7 +148,7 @@ async fn look_after(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_
         inner.note_outgrown(group.range, why);
     }
     if let Some(why) = group.stopped() {
-        return inner.let_rest(group, &why);
+        return inner.schedule_restart(group, &why);
     }
     if group.is_asleep() && !inner.may_sleep(group) {
         group.wake();
@@ -162,7 +162,7 @@ async fn look_after(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_
         group.allow_votes();
     }
     group.note_full(room::is_full(&inner.room, &inner.sender, group));
-    members::tend_members(&inner.sender, &inner.directory, group);
+    members::reconcile_members(&inner.sender, &inner.directory, group);
     group.forget_arriving();
     let size = group.state.newest().map(|file| file.length);
     let grown = group.state.log_bytes.load(Ordering::Relaxed);
@@ -183,7 +183,7 @@ async fn look_after(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_
 /// Whether no leader will repair a torn tail, because there is no other voter or no appends arrive.
 /// The stored vote is no evidence: it still names the leader from before the power loss.
 fn waits_in_vain(health: GroupHealth, silence: Duration, is_alone: bool) -> bool {
-    health == GroupHealth::TornTail && (is_alone || silence > TORN_TAIL_PATIENCE)
+    health == GroupHealth::TornTail && (is_alone || silence > TORN_TAIL_TIMEOUT)
 }
 
 #[cfg(test)]
@@ -209,9 +209,9 @@ mod tests {
 
     #[test]
     fn only_a_torn_tail_that_no_leader_mends_gives_up_waiting() {
-        let longer = TORN_TAIL_PATIENCE + PERIOD;
+        let longer = TORN_TAIL_TIMEOUT + PERIOD;
         assert!(waits_in_vain(GroupHealth::TornTail, longer, false));
-        assert!(!waits_in_vain(GroupHealth::TornTail, TORN_TAIL_PATIENCE, false));
+        assert!(!waits_in_vain(GroupHealth::TornTail, TORN_TAIL_TIMEOUT, false));
         assert!(!waits_in_vain(GroupHealth::Corrupt, longer, true));
         assert!(waits_in_vain(GroupHealth::TornTail, Duration::ZERO, true));
     }

@@ -12,7 +12,7 @@ use ashlar_types::{NodeId, RangeId};
 use std::time::Duration;
 
 /// The timeout for a leadership transfer.
-const TRANSFER_PATIENCE: Duration = Duration::from_millis(1500);
+const TRANSFER_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a target may take to become leader before the next order is sent.
 const TRANSFER_RETRY: Duration = Duration::from_millis(200);
 
@@ -33,7 +33,7 @@ impl Inner {
         let is_fit = |group: &Group| {
             let metrics = group.raft.metrics();
             let votes = members::is_voter(&metrics.borrow_watched().membership_config, self.node);
-            let is_trusted = !group.state.is_spoilt() && group.disputed().is_none();
+            let is_trusted = !group.state.has_mismatch() && group.disputed().is_none();
             votes && group.may_vote() && is_trusted && group.stopped().is_none()
         };
         let groups = self.groups().into_iter();
@@ -47,7 +47,11 @@ impl Inner {
 
     /// Transfers leadership to `to`, which must be a caught-up voter. If it does not take over
     /// promptly, any other voter is tried, because the range is unavailable until one does.
-    pub(crate) async fn let_lead(&self, range: RangeId, to: NodeId) -> Result<(), String> {
+    pub(crate) async fn transfer_leadership(
+        &self,
+        range: RangeId,
+        to: NodeId,
+    ) -> Result<(), String> {
         let group = self.group(range).ok_or("the range is not running on this node")?;
         // Excludes concurrent membership changes.
         let _one = group.changing.try_lock().map_err(|_| "a membership change is in progress")?;
@@ -57,7 +61,7 @@ impl Inner {
             return Err(format!("{to} does not confirm that it can lead"));
         }
         self.until_acknowledged(&group, to).await?;
-        group.tell_to_lead(to.0).await?;
+        group.order_transfer(to.0).await?;
         let mut metrics = group.raft.metrics();
         let handed = async {
             while metrics.borrow_watched().current_leader == Some(self.node.0)
@@ -93,11 +97,11 @@ impl Inner {
         let began = self.host.clock.now();
         let mut metrics = group.raft.metrics();
         while let Some(heir) = heirs.best(group) {
-            if self.host.clock.now() - began > TRANSFER_PATIENCE {
+            if self.host.clock.now() - began > TRANSFER_TIMEOUT {
                 tracing::info!(range = %group.range, "leadership transfer timed out; the remaining voters will hold an election");
                 return;
             }
-            if group.tell_to_lead(heir).await.is_err() {
+            if group.order_transfer(heir).await.is_err() {
                 return;
             }
             let handed = async {
@@ -122,7 +126,7 @@ impl Inner {
             matched.flatten().map(|id| id.index) < last
         };
         let acknowledged = async { while is_behind() && metrics.changed().await.is_ok() {} };
-        let outcome = self.host.clock.timeout(TRANSFER_PATIENCE, acknowledged).await;
+        let outcome = self.host.clock.timeout(TRANSFER_TIMEOUT, acknowledged).await;
         outcome.map_err(|_| format!("{to} does not acknowledge new entries"))
     }
 

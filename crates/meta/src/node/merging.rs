@@ -43,30 +43,30 @@ impl Inner {
         if own.interval.is_empty() {
             return Some(DueMerge::TellEnd).filter(|_| !self.directory.has_ended(range));
         }
-        if state.has_untold_merge() {
+        if state.has_unreported_merge() {
             return Some(DueMerge::TellJoin);
         }
-        self.directory.ended_behind(&own).map(DueMerge::Join)
+        self.directory.ended_successor(&own).map(DueMerge::Join)
     }
 
     /// Whether a range has ended, and never comes back to this node.
-    pub(super) fn has_made_room(&self, range: RangeId) -> bool {
-        self.made_room.lock().contains(&range)
+    pub(super) fn has_released_keys(&self, range: RangeId) -> bool {
+        self.released_keys.lock().contains(&range)
     }
 
     /// Ensures that no local replica claims the keys of an ended range, now or later. The error
     /// names the obstacle.
-    pub(crate) async fn make_room(
+    pub(crate) async fn release_keys(
         &self,
         heir: RangeId,
         ended: &RangeDescriptor,
     ) -> Result<(), String> {
-        if self.has_made_room(ended.id) {
+        if self.has_released_keys(ended.id) {
             return Ok(());
         }
         let busy = "this node is opening replicas";
         let _unopened = self.opening_due.try_lock().map_err(|_| busy.to_owned())?;
-        let _unborn = self.opening.nursery.deciding.lock().await;
+        let _unborn = self.opening.creation_queue.deciding.lock().await;
         self.check_claims(heir, ended.id, &ended.interval)?;
         if !self.wal.state(ended.id).dropped {
             // The range was never on this node. Keep a split that is not yet applied from creating
@@ -74,12 +74,12 @@ impl Inner {
             let left = self.wal.submit_all_durable(ended.id, vec![Record::Dropped]).await;
             left.map_err(|error| error.to_string())?;
         }
-        self.made_room.lock().insert(ended.id);
+        self.released_keys.lock().insert(ended.id);
         Ok(())
     }
 
     /// Checks that no other local replica claims the keys in the snapshot of a merged range.
-    pub(crate) fn check_room(&self, file: &SnapshotFile) -> Result<(), String> {
+    pub(crate) fn check_snapshot_keys(&self, file: &SnapshotFile) -> Result<(), String> {
         match file.descriptor.as_ref().filter(|_| file.has_joined) {
             Some(whole) => self.check_claims(whole.id, whole.id, &whole.interval),
             None => Ok(()),

@@ -3,7 +3,7 @@
 use super::inner::Inner;
 use super::read_timer::ReadTimer;
 use super::resting::pause_after;
-use super::room::Room;
+use super::room::DiskSpace;
 use super::shutdown::shut;
 use crate::backup::unfinished_mark;
 use crate::codec::{Origin, log_id_bytes, read_log_id, read_vote};
@@ -18,7 +18,7 @@ use crate::membership::directory::Directory;
 use crate::network::{Addresses, Peers, Sender};
 use crate::raft::{LogId, library_config};
 use crate::replica::birth::{
-    Birth, Births, Created, FoundingList, Nursery, parents_first, parted_since,
+    Birth, Births, Created, CreationQueue, FoundingList, parents_first, split_off_since,
 };
 use crate::replica::breakage::Breakage;
 use crate::replica::ledger::recount;
@@ -52,7 +52,7 @@ pub(super) struct Opening {
     /// The reserve before it was fitted to the disk.
     reserve_bytes_max: u64,
     wal: Wal,
-    pub(super) nursery: Arc<Nursery>,
+    pub(super) creation_queue: Arc<CreationQueue>,
     pub(super) breakage: Arc<Breakage>,
     pub(super) stall_timer: Arc<StallTimer>,
     pub(super) read_timer: Arc<ReadTimer>,
@@ -78,7 +78,7 @@ impl Opening {
     pub(super) fn open(
         host: Host,
         mut config: MetaConfig,
-        nursery: Arc<Nursery>,
+        creation_queue: Arc<CreationQueue>,
     ) -> Result<Self, MetaError> {
         if host.disk.exists(&unfinished_mark(&config.dir)) {
             return Err(MetaError::HalfRestored(config.dir));
@@ -104,7 +104,7 @@ impl Opening {
             config,
             reserve_bytes_max,
             wal,
-            nursery,
+            creation_queue,
             breakage,
             stall_timer,
             read_timer,
@@ -113,7 +113,7 @@ impl Opening {
     }
 
     fn births(&self, cluster: ClusterId) -> Births {
-        Births { cluster, node: self.config.node, nursery: self.nursery.clone() }
+        Births { cluster, node: self.config.node, creation_queue: self.creation_queue.clone() }
     }
 
     /// Lists the stored replicas. On a node that has never bootstrapped, durably creates those of
@@ -185,7 +185,7 @@ impl Opening {
         let exists = |name: &str| self.host.disk.exists(&self.config.dir.join(name));
         let has_crashed = exists("map") && !exists(CLEAN_MARK);
         let map = self.open_map(&stored)?;
-        self.tell_of_rebuilding(&*map, &stored, has_crashed);
+        self.log_rebuild(&*map, &stored, has_crashed);
         let map = self.breakage.watch(self.stall_timer.watch(self.read_timer.watch(map)));
         let config = &self.config;
         let own = Boot { incarnation: config.incarnation, nonce: self.host.random.next_u64() };
@@ -199,7 +199,7 @@ impl Opening {
             boots: boots.clone(),
             heartbeats: Arc::default(),
             call_limits: Arc::default(),
-            patience: config.timing.election_min,
+            append_timeout: config.timing.election_min,
         };
         // One listing serves all ranges.
         if let Err(error) =
@@ -257,7 +257,7 @@ impl Opening {
             sender,
             snapshot_log_bytes: config.snapshot_log_bytes,
             journal: super::journal::Journal::default(),
-            room: Room::new(config.dir.clone(), config.reserve_bytes, self.reserve_bytes_max),
+            room: DiskSpace::new(config.dir.clone(), config.reserve_bytes, self.reserve_bytes_max),
             map: Mutex::new(Some(map)),
             wal: self.wal.clone(),
             dir: config.dir.clone(),
@@ -271,7 +271,7 @@ impl Opening {
             opening_due: tokio::sync::Mutex::default(),
             reading_again: tokio::sync::Mutex::default(),
             archive_bytes: Arc::default(),
-            made_room: Mutex::default(),
+            released_keys: Mutex::default(),
             read_ranges: Mutex::default(),
             stops: Mutex::default(),
             distrusted: AtomicU64::new(0),
@@ -351,7 +351,7 @@ impl Opening {
         runs: &(dyn Fn(RangeId) -> bool + Sync),
     ) -> Result<(), MetaError> {
         let waits = |child: &&Created| !runs(child.range());
-        for child in parted_since(self.stored()?, began).iter().filter(waits) {
+        for child in split_off_since(self.stored()?, began).iter().filter(waits) {
             let forgotten = forget_rows(map, child.descriptor());
             forgotten.map_err(|error| MetaError::Group(began.range(), error.to_string()))?;
         }
@@ -383,14 +383,14 @@ impl Opening {
             if applied.is_none() {
                 self.forget_descendants(&*state.map, created, runs)?;
             }
-            self.note_parted(range, applied).await?;
+            self.commit_known_splits(range, applied).await?;
             self.check_beginning(created, &state)?;
             let library = library_config(range.to_string(), self.config.timing)
                 .map_err(MetaError::Settings)?;
             let clock = self.host.clock.clone();
             let log = LogStore::new(self.wal.clone(), range, created.first(), clock);
             let births = self.births(created.cluster());
-            let machine = Machine::new(state.clone(), births, created.anew_at());
+            let machine = Machine::new(state.clone(), births, created.reinitialised_at());
             let machine = machine.map_err(|error| unopened(&state, &error))?;
             let peers = Peers::new(sender.clone(), range);
             let read_quorum = peers.read_quorum.clone();
@@ -399,7 +399,7 @@ impl Opening {
             let raft = raft.map_err(|error| unopened(&state, &error))?;
             read_quorum.follow_membership(&raft);
             let lease = self.config.lease_reads.then_some(self.config.timing.election_max);
-            let past = (stored.health, created.anew_at());
+            let past = (stored.health, created.reinitialised_at());
             let group = Group::start(&self.host, raft, state, past, lease);
             group.raft.run();
             if created.first().is_some() && group.state.newest().is_none() {
@@ -416,7 +416,11 @@ impl Opening {
     /// applied. The log records a commit only with the next entry, so after losing the store the
     /// range could fall back before the split. If the child has since ended and the leader has only
     /// a snapshot with its keys, each would wait for the other (L1).
-    async fn note_parted(&self, range: RangeId, applied: Option<LogId>) -> Result<(), MetaError> {
+    async fn commit_known_splits(
+        &self,
+        range: RangeId,
+        applied: Option<LogId>,
+    ) -> Result<(), MetaError> {
         let known = self.wal.state(range);
         if applied.map(|id| id.index) >= known.last.map(|(index, _)| index) {
             return Ok(());
@@ -488,12 +492,12 @@ impl Opening {
 
     /// The file that marks a replica as diverged and gives the reason. It keeps the replica offline
     /// across restarts, until it is reinitialised.
-    fn distrust_mark(&self, range: RangeId) -> PathBuf {
+    fn diverged_mark(&self, range: RangeId) -> PathBuf {
         self.config.dir.join(format!("distrusted-{}", range.0))
     }
 
     pub(super) fn distrusted(&self, range: RangeId) -> Option<String> {
-        let mark = self.distrust_mark(range);
+        let mark = self.diverged_mark(range);
         if !self.host.disk.exists(&mark) {
             return None;
         }
@@ -503,14 +507,14 @@ impl Opening {
     }
 
     pub(super) fn distrust(&self, range: RangeId, why: &str) -> Result<(), MetaError> {
-        let mark = self.distrust_mark(range);
+        let mark = self.diverged_mark(range);
         let marked = self.host.disk.replace(&mark, why.as_bytes());
         marked.map_err(|error| MetaError::Directory(mark, error))
     }
 
     /// Removes that mark once the replica is reinitialised or removed.
-    pub(super) fn end_distrust(&self, range: RangeId) -> Result<(), MetaError> {
-        let (mark, disk) = (self.distrust_mark(range), &self.host.disk);
+    pub(super) fn clear_diverged(&self, range: RangeId) -> Result<(), MetaError> {
+        let (mark, disk) = (self.diverged_mark(range), &self.host.disk);
         if !disk.exists(&mark) {
             return Ok(());
         }
@@ -604,7 +608,7 @@ impl Opening {
 
     /// Logs that an empty store is being rebuilt, which would otherwise go unnoticed. After a
     /// crash, that is normal for a store that was never flushed.
-    fn tell_of_rebuilding(&self, map: &dyn OrderedMap, stored: &[Created], has_crashed: bool) {
+    fn log_rebuild(&self, map: &dyn OrderedMap, stored: &[Created], has_crashed: bool) {
         let has_begun = |created: &Created| {
             let state = self.wal.state(created.range());
             state.last.is_some() || state.purged.is_some()

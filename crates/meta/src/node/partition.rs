@@ -42,10 +42,10 @@ impl Inner {
         }
         // A proposed command waits a little longer at a deposed leader. That has received no append while it led, so it looks
         // isolated even during an orderly transfer, whose new leader is about to commit the command.
-        let mut overdue_at = self.host.clock.now() + 2 * self.sender.patience;
+        let mut overdue_at = self.host.clock.now() + 2 * self.sender.append_timeout;
         let mut is_overdue = || {
             let now = self.host.clock.now();
-            overdue_at = overdue_at.min(now + self.sender.patience);
+            overdue_at = overdue_at.min(now + self.sender.append_timeout);
             now >= overdue_at
         };
         let gives_up = || {
@@ -76,7 +76,7 @@ impl Inner {
     /// Twice the append timeout is longer than the lease, and shorter than the election timeout.
     fn is_isolated(&self, range: RangeId) -> bool {
         self.group(range)
-            .is_some_and(|group| resync::silence(self, &group) > 2 * self.sender.patience)
+            .is_some_and(|group| resync::silence(self, &group) > 2 * self.sender.append_timeout)
     }
 
     /// Replaces a redirect with the leader's own reply, if the caller cannot reach the leader.
@@ -104,7 +104,8 @@ impl Inner {
         let (headers, _, message) = request.into_parts();
         let range = RangeId(message.range);
         let followed = || {
-            let group = self.group(range).filter(|group| group.follows(self.sender.patience))?;
+            let group =
+                self.group(range).filter(|group| group.follows(self.sender.append_timeout))?;
             (self.sender.addresses)(group.leader()?)
         };
         let is_lost = || self.closed.is_requested() || followed().as_deref() != Some(address);

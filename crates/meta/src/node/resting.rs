@@ -16,7 +16,7 @@ use super::turnover::ENDING_POLL;
 use crate::group::Group;
 use crate::group::replicas::Waiting;
 use crate::replica::birth::Created;
-use crate::replica::breakage::Headway;
+use crate::replica::breakage::Progress;
 use crate::replica::machine::State;
 use ashlar_host::{Monotonic, TaskKind};
 use ashlar_wal::Record;
@@ -29,7 +29,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The maximum delay, short enough that the replica returns soon after a long fault.
 const PAUSE_MAX: Duration = Duration::from_secs(16);
 /// The backoff resets after this long without a failure.
-const ROW_MAX: Duration = Duration::from_secs(300);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(300);
 
 /// A group's consecutive stops, and the time of the last.
 #[derive(Debug, Clone, Copy, Default)]
@@ -41,7 +41,7 @@ pub(super) struct Stops {
 impl Stops {
     /// Records a stop and returns the number of consecutive ones.
     fn count(&mut self, now: Monotonic) -> u32 {
-        let before = if now - self.last <= ROW_MAX { self.times } else { 0 };
+        let before = if now - self.last <= BACKOFF_RESET_AFTER { self.times } else { 0 };
         *self = Self { times: before.saturating_add(1), last: now };
         self.times
     }
@@ -55,7 +55,7 @@ pub(super) fn pause_after(failures: u32) -> Duration {
 
 impl Inner {
     /// Withdraws a stopped group and schedules its restart.
-    pub(crate) fn let_rest(self: &Arc<Self>, group: &Arc<Group>, why: &str) {
+    pub(crate) fn schedule_restart(self: &Arc<Self>, group: &Arc<Group>, why: &str) {
         // The range may need a newer release before the node as a whole has noticed.
         if self.must_end() || group.state.outgrown().is_some() {
             return;
@@ -125,7 +125,7 @@ impl Inner {
     }
 
     /// Why the replica should be resynced instead of reopened, if it should.
-    pub(super) fn is_to_be_filled(&self, state: &State, failures: u32) -> Option<String> {
+    pub(super) fn resync_reason(&self, state: &State, failures: u32) -> Option<String> {
         let why = state.contradiction().filter(|_| failures > 1)?;
         let holders = self.directory.holders(state.range);
         let holders = holders.unwrap_or_else(|| state.descriptor().voters.clone());
@@ -140,13 +140,13 @@ impl Inner {
             tracing::error!(%range, %error, "cannot rebuild the metadata store from this snapshot");
             return false;
         }
-        self.opening.breakage.doubt(range, Headway::of(state), &format!("{range}: {why}"))
+        self.opening.breakage.doubt(range, Progress::of(state), &format!("{range}: {why}"))
     }
 
     /// Whether a range needs a snapshot to confirm a rebuild. Until a correct one exists, it cannot
     /// cause another rebuild.
     pub(crate) fn wants_proof(&self, state: &State) -> bool {
-        self.opening.breakage.wants_proof(state.range, Headway::of(state))
+        self.opening.breakage.wants_proof(state.range, Progress::of(state))
     }
 }
 

@@ -4,7 +4,7 @@ use super::inner::Inner;
 use crate::codec::RefillAnswer;
 use crate::group::Group;
 use crate::group::sleep::Role;
-use crate::membership::members::{CHANGE_PATIENCE, is_alone, members};
+use crate::membership::members::{CHANGE_TIMEOUT, is_alone, members};
 use crate::network::Peers;
 use crate::raft::{Instant, Vote, WatchReceiver};
 use crate::replica::birth::NEVER_HERE;
@@ -17,8 +17,8 @@ use std::time::Duration;
 /// The interval between requests.
 const PERIOD: Duration = Duration::from_millis(500);
 /// The timeout for a request.
-const ASK_PATIENCE: Duration = Duration::from_secs(4);
-const _: () = assert!(CHANGE_PATIENCE.as_secs() < ASK_PATIENCE.as_secs());
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+const _: () = assert!(CHANGE_TIMEOUT.as_secs() < REQUEST_TIMEOUT.as_secs());
 /// After this long without a leader, a replica checks whether it was removed, by a move or by its
 /// own delayed request. Longer than an election.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -77,10 +77,10 @@ fn is_outside(inner: &Inner, group: &Group) -> bool {
 
 /// Whether this replica has reason to suspect that it is not a member.
 fn may_be_outside(inner: &Inner, group: &Group) -> bool {
-    let patience = if is_others(inner, group.range) { SILENCE_OF_OTHERS } else { SILENCE };
+    let timeout = if is_others(inner, group.range) { SILENCE_OF_OTHERS } else { SILENCE };
     is_outside(inner, group)
         || inner.directory.has_ended(group.range)
-        || silence(inner, group) > patience
+        || silence(inner, group) > timeout
 }
 
 /// The time since this replica heard from a leader or, if it leads, from a quorum.
@@ -149,7 +149,7 @@ async fn refill(inner: &Arc<Inner>, replica: Damaged) {
             let removal = Removal::told(descriptor, origin, vote, confirmed);
             let done = match leaves {
                 true => inner.drop_replica(removal.descriptor()).await,
-                false => inner.begin_anew(removal).await,
+                false => inner.reinitialise(removal).await,
             };
             match done {
                 Ok(()) => return,
@@ -202,7 +202,7 @@ async fn ask(
             continue;
         }
         asked.push(voter);
-        match peers.peer(voter.0).ask_refill(emptied, ASK_PATIENCE).await {
+        match peers.peer(voter.0).ask_refill(emptied, REQUEST_TIMEOUT).await {
             Ok(RefillAnswer::NotLeader(leader)) => {
                 said.push(format!("{voter} is not the leader"));
                 leader.into_iter().for_each(|leader| next.push_front(NodeId(leader)));

@@ -34,7 +34,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// A voter that has not responded for this long counts as offline.
-const AWAY_AFTER: Duration = Duration::from_secs(2);
+const OFFLINE_AFTER: Duration = Duration::from_secs(2);
 /// The largest ratio of bytes freed to log bytes for a delete, reached with an inline object.
 const GAIN_MAX: u64 = 128;
 /// The pause between early snapshots, as a multiple of their duration. Clients keep writing while
@@ -56,7 +56,7 @@ const RELIEVED_FACTOR: u64 = 8;
 const FILLING_BYTES_MIN: u64 = 4 << 20;
 
 /// The free space on this node's metadata disk.
-pub(crate) struct Room {
+pub(crate) struct DiskSpace {
     dir: PathBuf,
     /// The configured reserve, reduced to fit a small disk.
     reserve_bytes: u64,
@@ -67,15 +67,15 @@ pub(crate) struct Room {
     /// The last measured free space if it was below the reserve, otherwise `u64::MAX`.
     left_bytes: AtomicU64,
     /// The number of `keeper` rounds to skip before the next early snapshot.
-    looks_to_pass: AtomicU32,
+    rounds_to_skip: AtomicU32,
     is_filling: AtomicBool,
     /// Whether at least three quarters of the reserve are free.
     allows_moves: AtomicBool,
 }
 
-impl Room {
+impl DiskSpace {
     pub(crate) fn new(dir: PathBuf, reserve_bytes: u64, reserve_bytes_max: u64) -> Self {
-        let (left_bytes, looks_to_pass) = (AtomicU64::new(u64::MAX), AtomicU32::new(0));
+        let (left_bytes, rounds_to_skip) = (AtomicU64::new(u64::MAX), AtomicU32::new(0));
         let allowance_bytes = AtomicU64::new(u64::MAX);
         Self {
             dir,
@@ -83,7 +83,7 @@ impl Room {
             reserve_bytes_max,
             allowance_bytes,
             left_bytes,
-            looks_to_pass,
+            rounds_to_skip,
             is_filling: AtomicBool::new(false),
             allows_moves: AtomicBool::new(true),
         }
@@ -149,9 +149,9 @@ impl Room {
 
     /// Whether an early snapshot must wait. Call once per `keeper` round.
     fn is_too_soon(&self, is_building: bool) -> bool {
-        let looks = self.looks_to_pass.load(Ordering::Relaxed);
+        let looks = self.rounds_to_skip.load(Ordering::Relaxed);
         let left = if is_building { looks + APART_TIMES } else { looks.saturating_sub(1) };
-        self.looks_to_pass.store(left, Ordering::Relaxed);
+        self.rounds_to_skip.store(left, Ordering::Relaxed);
         is_building || looks > 0
     }
 }
@@ -164,7 +164,7 @@ pub fn fitted_reserve(reserve_bytes: u64, capacity_bytes: u64) -> u64 {
 }
 
 /// Whether this node leads the range and it currently lacks the space for new rows.
-pub(crate) fn is_full(room: &Room, sender: &Sender, group: &Group) -> bool {
+pub(crate) fn is_full(room: &DiskSpace, sender: &Sender, group: &Group) -> bool {
     let mut short = sender.heartbeats.short_of_room();
     if room.is_short() {
         short.insert(sender.node.0);
@@ -175,17 +175,19 @@ pub(crate) fn is_full(room: &Room, sender: &Sender, group: &Group) -> bool {
     let now = group.raft.metrics().borrow_watched().clone();
     let Some(heard) = &now.heartbeat else { return false };
     // A range sleeps only while all its voters answer.
-    let has_slept = group.contact_age(Role::Leader).is_some_and(|age| age < AWAY_AFTER);
+    let has_slept = group.contact_age(Role::Leader).is_some_and(|age| age < OFFLINE_AFTER);
     let is_there = |voter: u64| {
         let last = heard.get(&voter).and_then(Option::as_ref);
-        has_slept || voter == sender.node.0 || last.is_some_and(|when| when.elapsed() < AWAY_AFTER)
+        has_slept
+            || voter == sender.node.0
+            || last.is_some_and(|when| when.elapsed() < OFFLINE_AFTER)
     };
     let configs = now.membership_config.membership().get_joint_config();
-    configs.iter().any(|voters| lacks_room(voters, &short, is_there))
+    configs.iter().any(|voters| lacks_space(voters, &short, is_there))
 }
 
 /// Whether some voter is low on space, and the responsive others are not a majority.
-fn lacks_room(
+fn lacks_space(
     voters: &BTreeSet<u64>,
     short: &BTreeSet<u64>,
     is_there: impl Fn(u64) -> bool,
@@ -197,7 +199,7 @@ fn lacks_room(
 /// Chooses a range for an early snapshot while the disk is low on space. A snapshot frees deleted
 /// rows and old log entries. Only one is built at a time, and only if it fits next to the old one.
 pub(crate) fn due_snapshot(
-    room: &Room,
+    room: &DiskSpace,
     replicas: &Replicas,
     snapshot_log_bytes: u64,
 ) -> Option<RangeId> {
@@ -340,7 +342,7 @@ mod tests {
         let (three, five) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 3, 4, 5]));
         let lacks = |voters: &BTreeSet<u64>, short: &[u64], away: &[u64]| {
             let short = short.iter().copied().collect();
-            lacks_room(voters, &short, |voter| !away.contains(&voter))
+            lacks_space(voters, &short, |voter| !away.contains(&voter))
         };
         assert!(!lacks(&three, &[1], &[]), "the others do without it");
         assert!(lacks(&three, &[1, 2], &[]));
@@ -353,7 +355,7 @@ mod tests {
 
     #[test]
     fn a_disk_that_was_short_of_room_has_some_again_when_an_eighth_more_is_free() {
-        let room = Room::new(PathBuf::new(), 8000, 8000);
+        let room = DiskSpace::new(PathBuf::new(), 8000, 8000);
         let is_short = |free_bytes| {
             room.note(free_bytes, 0);
             room.is_short()
@@ -363,14 +365,14 @@ mod tests {
         assert!(is_short(8999));
         assert!(!is_short(9000));
         assert!(!is_short(8000));
-        let nothing_is_kept = Room::new(PathBuf::new(), 0, 0);
+        let nothing_is_kept = DiskSpace::new(PathBuf::new(), 0, 0);
         nothing_is_kept.note(0, 0);
         assert!(!nothing_is_kept.is_short());
     }
 
     #[test]
     fn a_disk_counts_as_filling_until_much_more_space_is_free() {
-        let room = Room::new(PathBuf::new(), 10 << 20, 10 << 20);
+        let room = DiskSpace::new(PathBuf::new(), 10 << 20, 10 << 20);
         let states = [(0, 1), (210, 100), (209, 100), (809, 100), (810, 100), (210, 100)];
         let filling = states.map(|(free_mib, stored_mib): (u64, u64)| {
             room.note(free_mib << 20, stored_mib << 20);
@@ -381,7 +383,7 @@ mod tests {
 
     #[test]
     fn moves_of_inline_content_may_use_a_quarter_of_the_reserve() {
-        let room = Room::new(PathBuf::new(), 100, 1000);
+        let room = DiskSpace::new(PathBuf::new(), 100, 1000);
         let allowed = [(75, 1), (74, 1), (599, 160), (600, 160)].map(|(free, stored)| {
             room.note(free, stored);
             room.allows_moves()
@@ -392,7 +394,7 @@ mod tests {
     #[test]
     fn a_reduced_reserve_grows_with_the_metadata_up_to_the_configured_size() {
         for (stored_bytes, reserve_bytes) in [(10, 100), (160, 800), (5000, 1000)] {
-            let room = Room::new(PathBuf::new(), 100, 1000);
+            let room = DiskSpace::new(PathBuf::new(), 100, 1000);
             room.note(reserve_bytes, stored_bytes);
             assert!(!room.is_short());
             room.note(reserve_bytes - 1, stored_bytes);
@@ -402,7 +404,7 @@ mod tests {
 
     #[test]
     fn writes_between_two_measurements_are_limited_by_the_free_space() {
-        let room = Room::new(PathBuf::new(), 64 << 20, 64 << 20);
+        let room = DiskSpace::new(PathBuf::new(), 64 << 20, 64 << 20);
         for (free_mib, admitted_mib) in [(128, 4), (64, 1), (224, 10)] {
             room.note(free_mib << 20, 0);
             assert_eq!((0..100).filter(|_| room.admit(1 << 20)).count(), admitted_mib);
@@ -411,7 +413,7 @@ mod tests {
 
     #[test]
     fn early_snapshots_take_a_fifth_of_the_time_at_most() {
-        let room = Room::new(PathBuf::new(), 0, 0);
+        let room = DiskSpace::new(PathBuf::new(), 0, 0);
         assert!(!room.is_too_soon(false), "the first one waits for nothing");
         for _ in 0..3 {
             assert!(room.is_too_soon(true), "one at a time");

@@ -63,7 +63,7 @@ impl Inner {
         if let Some(ended) = joined
             && !bug!("joined-without-room")
         {
-            let made = self.make_room(range, ended).await;
+            let made = self.release_keys(range, ended).await;
             made.map_err(|reason| NotDone::Busy { retry_after_ms: 50, reason })?;
         }
         let is_delete = matches!(command.op, RangeOp::Delete(_));

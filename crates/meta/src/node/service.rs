@@ -63,7 +63,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 
 /// How long the next frame of a snapshot may take.
-const FRAME_PATIENCE: Duration = Duration::from_secs(30);
+const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn malformed(error: &BadBytes) -> Status {
     Status::invalid_argument(error.to_string())
@@ -236,7 +236,7 @@ impl raft_server::Raft for RaftService {
         let sent = Sent { from: envelope.from, boot: envelope.boot, last, length };
         let mut receiving = group.receiving.try_lock().map_err(|_| is_receiving())?;
         let (file, _turn) = receive(&group, &mut receiving, sent, frames).await?;
-        self.0.check_room(&file).map_err(Status::unavailable)?;
+        self.0.check_snapshot_keys(&file).map_err(Status::unavailable)?;
         if (file.contents.last, &file.contents.membership) != (last, &membership) {
             return Err(Status::data_loss("the snapshot does not match its header"));
         }
@@ -267,7 +267,7 @@ impl raft_server::Raft for RaftService {
         let Message::Transfer(order) = message else {
             return Err(Status::invalid_argument("a transfer was expected"));
         };
-        group.take_order(order).await.map_err(Status::failed_precondition)?;
+        group.handle_transfer(order).await.map_err(Status::failed_precondition)?;
         Ok(Response::new(Frame { range, body: Bytes::new(), last: true }))
     }
 
@@ -363,7 +363,7 @@ pub(super) async fn answer_beat(
     let (place, result) = hear(group.clone(), place, append).await?;
     let is_of_deposed = result.is_err() && !is_conflict(&result);
     if has_lost(&group, &result) || (is_of_deposed && bug!("refused-heartbeat-is-a-loss")) {
-        node.note_forgetful(&group);
+        node.note_lost_entries(&group);
     }
     (!is_conflict(&result)).then_some((place, result))
 }
@@ -372,7 +372,7 @@ pub(super) async fn answer_beat(
 /// exempt for late heartbeats addressed to its predecessor.
 fn has_lost(group: &Group, answer: &StreamAppendResult<Types>) -> bool {
     let Err(StreamAppendError::Conflict(missing)) = answer else { return false };
-    !group.is_of_former_life(missing.index)
+    !group.predates_reinitialisation(missing.index)
 }
 
 fn is_conflict(result: &StreamAppendResult<Types>) -> bool {
@@ -442,7 +442,7 @@ impl Inbound {
             tracing::debug!(range = %self.group.range, "the empty replica is waiting for a snapshot");
             return None;
         }
-        if !make_room_for(&self.service.0, &self.group, &append.entries).await {
+        if !release_merged_keys(&self.service.0, &self.group, &append.entries).await {
             // If the log ends before these entries, still report the conflict, so that the leader
             // learns to send a snapshot (L1). Otherwise end the stream, because after a reply
             // openraft would resend them without a pause.
@@ -461,7 +461,7 @@ impl Inbound {
 }
 
 /// Whether the keys that these entries merge are unclaimed on this node. See `merging`.
-async fn make_room_for(inner: &Inner, group: &Group, entries: &[Entry]) -> bool {
+async fn release_merged_keys(inner: &Inner, group: &Group, entries: &[Entry]) -> bool {
     for entry in entries {
         let Some(ended) = joined_by_entry(entry) else { continue };
         // A leader may resend an entry that is already in the log. It was checked on first arrival,
@@ -469,7 +469,7 @@ async fn make_room_for(inner: &Inner, group: &Group, entries: &[Entry]) -> bool 
         if has_had(&group.state.wal, group.range, entry.log_id) {
             continue;
         }
-        if let Err(why) = inner.make_room(group.range, &ended).await {
+        if let Err(why) = inner.release_keys(group.range, &ended).await {
             tracing::debug!(range = %group.range, ended = %ended.id, why, "cannot accept the merge yet");
             return false;
         }
@@ -557,8 +557,9 @@ async fn receive(
         let (offset, bytes) = snapshot_bytes(frame.body, arriving.at)?;
         let (to, end) = (arriving.incoming.file.clone(), offset + bytes.len() as u64);
         let state = group.state.clone();
-        let writing =
-            move || state.snapshots.check_room(offset).and_then(|()| to.write_at(&bytes, offset));
+        let writing = move || {
+            state.snapshots.check_free_space(offset).and_then(|()| to.write_at(&bytes, offset))
+        };
         if let Err(error) = tasks.run_blocking(writing).await {
             return Err(give_up(receiving, &error));
         }
@@ -569,11 +570,11 @@ async fn receive(
     let turn = turn_to_install(group).await?;
     let Arriving { incoming, .. } = receiving.take().expect("it was put there above");
     let state = group.state.clone();
-    let taken = tasks.run_blocking(move || state.take_in(incoming)).await;
+    let taken = tasks.run_blocking(move || state.accept_snapshot(incoming)).await;
     let file = taken.map_err(|why| match why {
         NotTaken::Disk(error) => disk(error),
         NotTaken::Damaged(why) => Status::data_loss(why),
-        NotTaken::OfBefore(why) => Status::failed_precondition(why),
+        NotTaken::Stale(why) => Status::failed_precondition(why),
     })?;
     Ok((file, turn))
 }
@@ -602,7 +603,7 @@ async fn next_frame(
     tokio::select! {
         biased;
         () = ended => Err(Status::cancelled("the replica is closed")),
-        frame = clock.timeout(FRAME_PATIENCE, next) => {
+        frame = clock.timeout(FRAME_TIMEOUT, next) => {
             frame.map_err(|_| Status::cancelled("the snapshot transfer timed out"))?
         }
     }
@@ -800,7 +801,7 @@ impl metadata_server::Metadata for MetadataService {
         request: Request<HandOverRequest>,
     ) -> Result<Response<HandOverReply>, Status> {
         let HandOverRequest { range, to } = request.into_inner();
-        let handed = self.0.let_lead(RangeId(range), NodeId(to)).await;
+        let handed = self.0.transfer_leadership(RangeId(range), NodeId(to)).await;
         handed.map_err(Status::failed_precondition)?;
         Ok(Response::new(HandOverReply {}))
     }

@@ -27,7 +27,7 @@ impl Inner {
 
     /// Whether this node leads with a quorum, and has applied its whole log. Heartbeats continue while apply is stalled.
     fn is_serving(&self, group: &Group) -> bool {
-        let is_leader = group.leader() == Some(self.node) && !group.state.is_spoilt();
+        let is_leader = group.leader() == Some(self.node) && !group.state.has_mismatch();
         let lease = self.opening.config.timing.election_max;
         let has_node_heartbeats = group.contact_age(Role::Leader).is_some_and(|age| age < lease);
         let metrics = group.raft.metrics();

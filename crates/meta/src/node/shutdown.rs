@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// How long to wait for the tasks of stopped groups to release the store.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Inner {
     pub(super) async fn stop(&self) {
@@ -35,7 +35,7 @@ impl Inner {
     pub(super) fn take_groups(&self) -> Vec<Arc<Group>> {
         // Waiting replicas hold references to the store.
         self.replicas.clear_waiting();
-        self.opening.nursery.forget();
+        self.opening.creation_queue.forget();
         self.replicas.take_groups()
     }
 
@@ -72,7 +72,7 @@ impl Inner {
                 self.host.clock.sleep(Duration::from_millis(1)).await;
             }
         };
-        let waited = self.host.clock.timeout(CLOSE_PATIENCE, alone).await;
+        let waited = self.host.clock.timeout(CLOSE_TIMEOUT, alone).await;
         Some((map, waited.is_ok()))
     }
 

@@ -80,7 +80,11 @@ impl Followers {
                 Follower { session, wanted: now, call: None }
             });
             follower.wanted = now;
-            if follower.session.confirmed().is_some_and(|when| now - when < inner.sender.patience) {
+            if follower
+                .session
+                .confirmed()
+                .is_some_and(|when| now - when < inner.sender.append_timeout)
+            {
                 sessions.push(follower.session.clone());
             }
         }
@@ -98,7 +102,7 @@ fn followers_at(inner: &Inner, group: &Group, last: LogId) -> Option<Vec<u64>> {
     let are_current = followers.iter().all(|id| {
         let answered = heard.get(id).and_then(Option::as_ref);
         matched.get(id).copied().flatten() == Some(last)
-            && answered.is_some_and(|when| when.elapsed() < inner.sender.patience)
+            && answered.is_some_and(|when| when.elapsed() < inner.sender.append_timeout)
     });
     are_current.then_some(followers)
 }

@@ -19,7 +19,7 @@ use crate::error::MetaError;
 use crate::group::Group;
 use crate::group::replicas::Waiting;
 use crate::raft::LogId;
-use crate::replica::birth::{Born, Created, Nursery};
+use crate::replica::birth::{Born, Created, CreationQueue};
 use crate::replica::machine::{State, read_applied};
 use crate::replica::refill::{Damaged, Reason, Removal, show_damaged};
 use ashlar_catalog::OrderedMap;
@@ -58,11 +58,11 @@ impl Inner {
     /// Drops a damaged replica and opens an empty one. Requires a committed removal, because until
     /// then the group may rely on the replica's acknowledgements. After a crash, all steps are
     /// repeated.
-    pub(crate) async fn begin_anew(&self, removal: Removal) -> Result<(), MetaError> {
+    pub(crate) async fn reinitialise(&self, removal: Removal) -> Result<(), MetaError> {
         let range = removal.descriptor().id;
         // Keeps its children from opening in the meantime.
         let _one = self.opening_due.lock().await;
-        if self.has_made_room(range) {
+        if self.has_released_keys(range) {
             return Err(MetaError::Group(range, "the range was merged into another".to_owned()));
         }
         let is_waiting = self.replicas.is_waiting(range);
@@ -80,11 +80,11 @@ impl Inner {
         };
         let map = self.map().ok_or(MetaError::Stopping)?;
         // Includes running children, because damage can be found while they run.
-        let parts = self.parts_of(range)?;
+        let parts = self.children_of(range)?;
         let began = removal.descriptor();
         self.forget_all_but_log(began, parts.clone(), Vec::new(), map.clone()).await?;
         let created = self.opening.drop_log(self.cluster, removal).await?;
-        self.opening.end_distrust(range)?;
+        self.opening.clear_diverged(range)?;
         let state = Arc::new(self.opening.open_state(&map, created.descriptor())?);
         parts.iter().for_each(|part| state.adopt(part));
         drop((parts, map));
@@ -150,7 +150,7 @@ impl Inner {
 
     /// Takes a diverged replica offline for a resync (R4). Runs in its own task, so that cancelling
     /// the caller does not interrupt it.
-    pub(crate) fn begin_to_distrust(self: &Arc<Self>, group: &Arc<Group>, why: &str) {
+    pub(crate) fn resync_diverged(self: &Arc<Self>, group: &Arc<Group>, why: &str) {
         let (inner, group, why) = (self.clone(), group.clone(), why.to_owned());
         let distrusting = Box::pin(async move { inner.distrust(group, why).await });
         let _distrusting =
@@ -172,7 +172,7 @@ impl Inner {
 
     /// Withdraws a replica that lacks acknowledged entries although its log looks intact. It may
     /// have lost votes too, so it stops at once and is resynced (R5, R7).
-    pub(crate) fn note_forgetful(self: &Arc<Self>, group: &Arc<Group>) {
+    pub(crate) fn note_lost_entries(self: &Arc<Self>, group: &Arc<Group>) {
         let Some(closed) = self.replicas.withdraw(group) else { return };
         let inner = self.clone();
         let why = "the replica has lost entries that it had acknowledged".to_owned();
@@ -267,24 +267,24 @@ impl Inner {
                 "the replica is still open on this node".to_owned(),
             ));
         }
-        self.replicas.wait_no_more(range);
+        self.replicas.cancel_waiting(range);
         self.check_ended(range)?;
-        let parts = self.parts_of(range)?;
+        let parts = self.children_of(range)?;
         // Without local children, no ancestor needs a snapshot. The disk may be too full for one,
         // and this removal frees space (L1).
-        let line = if self.has_parts(range)? { self.line_of(range)? } else { Vec::new() };
+        let line = if self.has_children(range)? { self.ancestors_of(range)? } else { Vec::new() };
         let map = self.map().ok_or(MetaError::Stopping)?;
         self.forget_all_but_log(of, parts, line, map).await?;
         self.wal.submit_all_durable(range, vec![Record::Dropped]).await?;
-        self.opening.end_distrust(range)?;
-        self.miss_no_more(range);
+        self.opening.clear_diverged(range)?;
+        self.clear_missing(range);
         metrics::counter!("ashlar_raft_replicas_left_total").increment(1);
         tracing::info!(%range, "replica removed from this node");
         Ok(())
     }
 
     /// Whether a child of `range` is stored on this node or is waiting to be created.
-    fn has_parts(&self, range: RangeId) -> Result<bool, MetaError> {
+    fn has_children(&self, range: RangeId) -> Result<bool, MetaError> {
         let is_its = |origin: Option<&Origin>| origin.is_some_and(|origin| origin.parent == range);
         // Check this first: a reinitialised replica enters the WAL before it leaves the damaged
         // list.
@@ -293,7 +293,7 @@ impl Inner {
     }
 
     /// The running local ancestors of `range`, each with the split that leads towards `range`.
-    fn line_of(&self, range: RangeId) -> Result<Vec<(Arc<State>, LogId)>, MetaError> {
+    fn ancestors_of(&self, range: RangeId) -> Result<Vec<(Arc<State>, LogId)>, MetaError> {
         let stored = self.opening.stored()?;
         let origin_of = |id: RangeId| {
             stored.iter().find(|created| created.range() == id).and_then(Created::origin)
@@ -305,7 +305,7 @@ impl Inner {
                 Some(group) => found.push((group.state.clone(), *split)),
                 // An ancestor that has left needs no snapshot, and a damaged one restarts with its
                 // current interval.
-                None if !self.is_stored(*parent) || self.must_begin_anew(*parent) => {}
+                None if !self.is_stored(*parent) || self.must_reinitialise(*parent) => {}
                 None => {
                     let why = format!("its parent {parent} is not running");
                     return Err(MetaError::Group(range, why));
@@ -332,8 +332,8 @@ impl Inner {
         let (opening, of) = (self.opening.clone(), of.clone());
         let forgotten = self.host.tasks.run_blocking(move || {
             let view = map.view();
-            let secured = parts.iter().try_for_each(|part| part.secure(&*view));
-            let parted = || line.iter().try_for_each(|(state, split)| state.keep_behind(*split));
+            let secured = parts.iter().try_for_each(|part| part.ensure_snapshot(&*view));
+            let parted = || line.iter().try_for_each(|(state, split)| state.snapshot_past(*split));
             let ready = secured.and_then(|()| parted());
             ready.map_err(|error| MetaError::Group(of.id, error.to_string()))?;
             opening.forget(&*map, &of)
@@ -351,7 +351,7 @@ impl Inner {
             if !is_others || is_born || self.group(range).is_some() {
                 continue;
             }
-            self.replicas.wait_no_more(range);
+            self.replicas.cancel_waiting(range);
             self.replicas.note_damaged(Damaged::leaves(created.descriptor().clone()));
         }
         Ok(())
@@ -373,7 +373,7 @@ impl Inner {
 
     /// Whether a replica is damaged and stays closed, even across restarts, until it is
     /// reinitialised.
-    fn must_begin_anew(&self, range: RangeId) -> bool {
+    fn must_reinitialise(&self, range: RangeId) -> bool {
         self.replicas
             .is_out(range, |replica| replica.reason == Reason::Damaged && replica.is_lasting)
     }
@@ -398,11 +398,11 @@ impl Inner {
     /// Stops tracking a missing replica that is not assigned to this node.
     pub(crate) fn forget_lacking(&self, range: RangeId) {
         tracing::info!(%range, "the range is not assigned to this node; no resync is needed");
-        self.miss_no_more(range);
+        self.clear_missing(range);
     }
 
     /// Removes a replica from the damaged list and clears its alarm.
-    fn miss_no_more(&self, range: RangeId) {
+    fn clear_missing(&self, range: RangeId) {
         self.replicas.clear_damaged(range);
         show_damaged(range, false);
     }
@@ -425,7 +425,7 @@ impl Inner {
     /// ranges are therefore restored in key order, parents first.
     pub(super) fn note_lacking(&self, one: &RangeReplicas) {
         // The directory may predate the range's merge.
-        if self.has_ended() || self.has_made_room(one.range.id) {
+        if self.has_ended() || self.has_released_keys(one.range.id) {
             return;
         }
         let range = &one.range;
@@ -509,7 +509,7 @@ impl Inner {
 
     /// The undamaged local children of `parent`. Fails while one is shutting down, because it may
     /// reopen and depend on the parent's rows and snapshots (R8).
-    fn parts_of(&self, parent: RangeId) -> Result<Vec<Arc<State>>, MetaError> {
+    fn children_of(&self, parent: RangeId) -> Result<Vec<Arc<State>>, MetaError> {
         let stored = self.opening.stored()?.into_iter();
         let is_part =
             |created: &Created| created.origin().is_some_and(|origin| origin.parent == parent);
@@ -556,15 +556,15 @@ impl Inner {
         let waiting = self.replicas.waiting();
         for (range, Waiting { created, state, failures, until, .. }) in waiting {
             if self.is_leaving(range) || !self.is_stored(range) {
-                self.replicas.wait_no_more(range);
+                self.replicas.cancel_waiting(range);
                 continue;
             }
             let rests = self.host.clock.now() < until;
             if rests || self.has_ended() || !self.may_open(created.origin()) {
                 continue;
             }
-            if let Some(why) = self.is_to_be_filled(&state, failures) {
-                self.replicas.wait_no_more(range);
+            if let Some(why) = self.resync_reason(&state, failures) {
+                self.replicas.cancel_waiting(range);
                 self.note_unfit(range, why);
                 continue;
             }
@@ -652,12 +652,16 @@ fn replicas_here(
 }
 
 /// Opens the child replicas created by applied splits.
-pub(super) async fn open_born(node: Weak<Inner>, nursery: Arc<Nursery>, stopping: Shutdown) {
+pub(super) async fn open_born(
+    node: Weak<Inner>,
+    creation_queue: Arc<CreationQueue>,
+    stopping: Shutdown,
+) {
     loop {
         let born = tokio::select! {
             biased;
             () = stopping.requested() => return,
-            born = nursery.take() => born,
+            born = creation_queue.take() => born,
         };
         let Some(inner) = node.upgrade() else { return };
         for Born { created, state } in born {
@@ -815,17 +819,17 @@ pub(super) mod tests {
         }
         part_off(inner, RANGE, Epoch(1), CHILD, 5).await;
         part_off(inner, CHILD, Epoch(2), GRANDCHILD, 7).await;
-        assert!(inner.parts_of(RANGE).is_ok_and(|parts| parts.len() == 1));
+        assert!(inner.children_of(RANGE).is_ok_and(|parts| parts.len() == 1));
 
         let child = inner.group(CHILD).expect("it has answered");
         let state = child.state.clone();
         let withdrawn = inner.replicas.withdraw(&child).expect("it runs");
         drop(child);
         inner.end(withdrawn).await;
-        assert!(inner.parts_of(RANGE).is_err(), "something of it is still here");
+        assert!(inner.children_of(RANGE).is_err(), "something of it is still here");
         drop(state);
         until(inner, || !inner.replicas.is_ending(CHILD)).await;
-        assert!(inner.parts_of(RANGE).is_ok_and(|parts| parts.is_empty()));
+        assert!(inner.children_of(RANGE).is_ok_and(|parts| parts.is_empty()));
 
         let left = range(CHILD, 5, 7);
         assert!(inner.drop_replica(&left).await.is_err(), "a part of it has no snapshot");
@@ -849,7 +853,7 @@ pub(super) mod tests {
     /// Stops the child with a long restart delay.
     async fn let_child_rest(inner: &Arc<Inner>) {
         let child = inner.group(CHILD).expect("it has answered");
-        inner.let_rest(&child, "for a test");
+        inner.schedule_restart(&child, "for a test");
         drop(child);
         until(inner, || inner.replicas.rests(CHILD)).await;
         let later = inner.host.clock.now() + 10 * PATIENCE;
@@ -880,7 +884,7 @@ pub(super) mod tests {
         // The child has a later epoch, like every resynced one.
         let began = RangeDescriptor { epoch: Epoch(1), ..end(inner, RANGE).await };
         let removal = Removal::told(began, None, Vote::new_committed(9, 2), 9);
-        inner.begin_anew(removal).await.expect("it begins anew");
+        inner.reinitialise(removal).await.expect("it begins anew");
         let state = inner.replicas.waiting()[&CHILD].state.clone();
         assert!(state.applied().expect("read").is_some(), "its rows are gone");
         drop(state);
@@ -972,12 +976,12 @@ pub(super) mod tests {
         let inner = &meta.0;
         end(inner, RANGE).await;
         inner.note_unfit(RANGE, "its rows contradict each other".to_owned());
-        assert!(inner.line_of(CHILD).is_err());
+        assert!(inner.ancestors_of(CHILD).is_err());
 
         inner.replicas.clear_damaged(RANGE);
         inner.opening.distrust(RANGE, "for a test").expect("marked");
         inner.note_unfit(RANGE, "it is not to be trusted".to_owned());
-        assert!(inner.line_of(CHILD).expect("read").is_empty(), "it begins anew in any case");
+        assert!(inner.ancestors_of(CHILD).expect("read").is_empty(), "it begins anew in any case");
         meta.abandon().await;
     }
 

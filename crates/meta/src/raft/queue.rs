@@ -15,34 +15,34 @@ use tokio::sync::{Semaphore, mpsc};
 pub(crate) struct Queues;
 
 /// The sending half.
-pub(crate) struct Entrance<T>(mpsc::Sender<Box<T>>);
+pub(crate) struct BoxedSender<T>(mpsc::Sender<Box<T>>);
 
 /// The receiving half.
-pub(crate) struct Exit<T>(mpsc::Receiver<Box<T>>);
+pub(crate) struct BoxedReceiver<T>(mpsc::Receiver<Box<T>>);
 
 /// A sender that does not keep the channel open.
-pub(crate) struct WeakEntrance<T>(mpsc::WeakSender<Box<T>>);
+pub(crate) struct WeakBoxedSender<T>(mpsc::WeakSender<Box<T>>);
 
-impl<T> Clone for Entrance<T> {
+impl<T> Clone for BoxedSender<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<T> Clone for WeakEntrance<T> {
+impl<T> Clone for WeakBoxedSender<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
 impl Mpsc for Queues {
-    type Sender<T: OptionalSend> = Entrance<T>;
-    type Receiver<T: OptionalSend> = Exit<T>;
-    type WeakSender<T: OptionalSend> = WeakEntrance<T>;
+    type Sender<T: OptionalSend> = BoxedSender<T>;
+    type Receiver<T: OptionalSend> = BoxedReceiver<T>;
+    type WeakSender<T: OptionalSend> = WeakBoxedSender<T>;
 
-    fn channel<T: OptionalSend>(buffer: usize) -> (Entrance<T>, Exit<T>) {
+    fn channel<T: OptionalSend>(buffer: usize) -> (BoxedSender<T>, BoxedReceiver<T>) {
         let (entrance, exit) = mpsc::channel(buffer);
-        (Entrance(entrance), Exit(exit))
+        (BoxedSender(entrance), BoxedReceiver(exit))
     }
 
     fn buffer_size_range() -> RangeInclusive<usize> {
@@ -50,17 +50,17 @@ impl Mpsc for Queues {
     }
 }
 
-impl<T: OptionalSend> MpscSender<Queues, T> for Entrance<T> {
+impl<T: OptionalSend> MpscSender<Queues, T> for BoxedSender<T> {
     async fn send(&self, message: T) -> Result<(), SendError<T>> {
         self.0.send(Box::new(message)).await.map_err(|closed| SendError(*closed.0))
     }
 
-    fn downgrade(&self) -> WeakEntrance<T> {
-        WeakEntrance(self.0.downgrade())
+    fn downgrade(&self) -> WeakBoxedSender<T> {
+        WeakBoxedSender(self.0.downgrade())
     }
 }
 
-impl<T: OptionalSend> MpscReceiver<T> for Exit<T> {
+impl<T: OptionalSend> MpscReceiver<T> for BoxedReceiver<T> {
     async fn recv(&mut self) -> Option<T> {
         self.0.recv().await.map(|message| *message)
     }
@@ -74,8 +74,8 @@ impl<T: OptionalSend> MpscReceiver<T> for Exit<T> {
     }
 }
 
-impl<T: OptionalSend> MpscWeakSender<Queues, T> for WeakEntrance<T> {
-    fn upgrade(&self) -> Option<Entrance<T>> {
-        self.0.upgrade().map(Entrance)
+impl<T: OptionalSend> MpscWeakSender<Queues, T> for WeakBoxedSender<T> {
+    fn upgrade(&self) -> Option<BoxedSender<T>> {
+        self.0.upgrade().map(BoxedSender)
     }
 }

@@ -19,9 +19,9 @@ pub(crate) struct Runtime(TokioRuntime);
 
 /// The random source for election timeouts.
 #[derive(Debug)]
-pub(crate) struct Dice;
+pub(crate) struct ElectionRng;
 
-impl TryRng for Dice {
+impl TryRng for ElectionRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -53,7 +53,7 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> =
         <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = Dice;
+    type ThreadLocalRng = ElectionRng;
     type Mpsc = Queues;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
@@ -97,7 +97,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        Dice
+        ElectionRng
     }
 
     fn new(threads: usize) -> Self {

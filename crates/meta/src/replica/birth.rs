@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// The `anew_at` of a replica that starts empty but was never on this node before. No real removal
+/// The `reinitialised_at` of a replica that starts empty but was never on this node before. No real removal
 /// has index 0.
 pub(crate) const NEVER_HERE: u64 = 0;
 
@@ -44,7 +44,7 @@ pub(crate) struct Created {
     origin: Option<Origin>,
     /// For a reinitialised replica, an index committed while it was not a member. `None` if the
     /// replica has forgotten nothing.
-    anew_at: Option<u64>,
+    reinitialised_at: Option<u64>,
 }
 
 impl Created {
@@ -54,19 +54,19 @@ impl Created {
     }
 
     pub(crate) fn read(bytes: Bytes) -> Result<Self, BadBytes> {
-        let StoredCreated { cluster, descriptor, origin, anew_at } = read_created(bytes)?;
-        Ok(Self { cluster, descriptor, origin, anew_at })
+        let StoredCreated { cluster, descriptor, origin, reinitialised_at } = read_created(bytes)?;
+        Ok(Self { cluster, descriptor, origin, reinitialised_at })
     }
 
     fn to_bytes(&self) -> Bytes {
-        created_bytes(self.cluster, &self.descriptor, self.origin.as_ref(), self.anew_at)
+        created_bytes(self.cluster, &self.descriptor, self.origin.as_ref(), self.reinitialised_at)
     }
 
     /// The index up to which this node may have been a member before the replica was reinitialised.
     /// It may have forgotten votes and acknowledgements, including those in children split off by
     /// then.
-    pub(crate) fn anew_at(&self) -> Option<u64> {
-        self.anew_at
+    pub(crate) fn reinitialised_at(&self) -> Option<u64> {
+        self.reinitialised_at
     }
 
     /// Whether this replica proves that the WAL is older than `range` and has lost nothing since,
@@ -74,7 +74,8 @@ impl Created {
     /// range that starts inside this replica's initial interval is the younger one. Any loss in the
     /// WAL reinitialises its replicas.
     pub(crate) fn is_witness_of(&self, range: &RangeDescriptor) -> bool {
-        let has_forgotten = self.anew_at.is_some_and(|anew_at| anew_at != NEVER_HERE);
+        let has_forgotten =
+            self.reinitialised_at.is_some_and(|reinitialised_at| reinitialised_at != NEVER_HERE);
         !has_forgotten && self.descriptor.interval.contains(&range.interval.start)
     }
 
@@ -99,7 +100,7 @@ impl Created {
     /// interval may end elsewhere, because of splits.
     fn may_be(&self, first: &RangeDescriptor) -> bool {
         let (began, listed) = (&self.descriptor.interval, &first.interval);
-        began.start == listed.start && (self.anew_at.is_some() || began.end == listed.end)
+        began.start == listed.start && (self.reinitialised_at.is_some() || began.end == listed.end)
     }
 
     fn parent(&self) -> Option<RangeId> {
@@ -146,7 +147,7 @@ fn descendants(stored: Vec<Created>, range: RangeId) -> Vec<Created> {
 /// The descendants whose keys a replica owns again when it is replayed from its initial state:
 /// those inside its initial interval, and those split off since. The latter may lie in keys that it
 /// gained by a merge.
-pub(crate) fn parted_since(stored: Vec<Created>, began: &Created) -> Vec<Created> {
+pub(crate) fn split_off_since(stored: Vec<Created>, began: &Created) -> Vec<Created> {
     let RangeDescriptor { epoch, interval, .. } = began.descriptor();
     let mut found = descendants(stored, began.range());
     let mut line = BTreeSet::from([began.range()]);
@@ -203,19 +204,19 @@ pub(crate) struct Restored {
 pub(crate) struct Births {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
-    pub(crate) nursery: Arc<Nursery>,
+    pub(crate) creation_queue: Arc<CreationQueue>,
 }
 
 /// The queue of durably created child replicas that wait to be opened.
 #[derive(Default)]
-pub(crate) struct Nursery {
+pub(crate) struct CreationQueue {
     born: Mutex<Vec<Born>>,
     told: Notify,
     /// Held from deciding whether to create a replica until that decision is durable.
     pub(crate) deciding: tokio::sync::Mutex<()>,
 }
 
-impl Nursery {
+impl CreationQueue {
     /// Queues a replica. Called during apply, so it never waits.
     pub(crate) fn bring(&self, born: Born) {
         self.born.lock().push(born);
@@ -252,7 +253,7 @@ impl Birth {
         let (descriptor, origin, told, confirmed) = removal.into_parts();
         let origin = origin.map(|origin| Origin { inherited: false, ..origin });
         let vote = own.filter(|own| own.leader_id.term > told.leader_id.term).unwrap_or(told);
-        let created = Created { cluster, descriptor, origin, anew_at: Some(confirmed) };
+        let created = Created { cluster, descriptor, origin, reinitialised_at: Some(confirmed) };
         Self { created, first: First::Anew(vote) }
     }
 
@@ -263,7 +264,7 @@ impl Birth {
         let origin = Origin { parent, split, membership, inherited: true };
         let vote = Vote::new(split.leader_id.term, births.node.0);
         let (cluster, origin) = (births.cluster, Some(origin));
-        let created = Created { cluster, descriptor: child, origin, anew_at: None };
+        let created = Created { cluster, descriptor: child, origin, reinitialised_at: None };
         let is_anew = bug!("replay-begins-the-child-anew");
         Self { created, first: if is_anew { First::Anew(vote) } else { First::Vote(vote) } }
     }
@@ -271,7 +272,7 @@ impl Birth {
     /// A replica restored from a backup, as the only member in the new restore generation.
     pub(crate) fn restored(cluster: ClusterId, node: NodeId, restored: Restored) -> Self {
         let Restored { descriptor, last } = restored;
-        let created = Created { cluster, descriptor, origin: None, anew_at: None };
+        let created = Created { cluster, descriptor, origin: None, reinitialised_at: None };
         Self { created, first: First::Behind(Vote::new(last.leader_id.term, node.0), last) }
     }
 
@@ -335,7 +336,7 @@ impl FoundingList {
     pub(crate) fn births(self) -> impl Iterator<Item = Birth> {
         let Self { cluster, ranges, .. } = self;
         ranges.into_iter().map(move |descriptor| Birth {
-            created: Created { cluster, descriptor, origin: None, anew_at: None },
+            created: Created { cluster, descriptor, origin: None, reinitialised_at: None },
             first: First::Nothing,
         })
     }
@@ -390,7 +391,12 @@ mod tests {
             inherited: true,
         };
         let descriptor = descriptor();
-        Created { cluster: ClusterId(0x4d), descriptor, origin: Some(origin), anew_at: None }
+        Created {
+            cluster: ClusterId(0x4d),
+            descriptor,
+            origin: Some(origin),
+            reinitialised_at: None,
+        }
     }
 
     const CLUSTER: [u8; 16] = [0x4d, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -402,7 +408,7 @@ mod tests {
         let bytes = [&CLUSTER[..], &DESCRIPTOR[..]].concat();
         let created = Created::read(Bytes::from(bytes.clone())).expect("version 1");
         let (cluster, descriptor) = (ClusterId(0x4d), descriptor());
-        let begun = Created { cluster, descriptor, origin: None, anew_at: None };
+        let begun = Created { cluster, descriptor, origin: None, reinitialised_at: None };
         assert_eq!((&created, created.first()), (&begun, None));
         assert_eq!(created.to_bytes(), bytes);
     }
@@ -439,12 +445,12 @@ mod tests {
 
     #[test]
     fn created_of_version_3_is_that_of_a_replica_that_has_begun_anew() {
-        let founded = Created { origin: None, anew_at: Some(258), ..began_in_parent() };
+        let founded = Created { origin: None, reinitialised_at: Some(258), ..began_in_parent() };
         // No parent, version 3, no origin, the index.
         let bytes = [&CLUSTER[..], &[0, 3, 0, 2, 1, 0, 0, 0, 0, 0, 0], &DESCRIPTOR[..]].concat();
         assert_eq!(founded.to_bytes(), bytes);
         assert_eq!(Created::read(Bytes::from(bytes)), Ok(founded));
-        let part = Created { anew_at: Some(258), ..began_in_parent() };
+        let part = Created { reinitialised_at: Some(258), ..began_in_parent() };
         assert_eq!(Created::read(part.to_bytes()), Ok(part.clone()));
         let without = began_in_parent().to_bytes();
         assert_eq!(part.to_bytes()[18..27], [1, 2, 1, 0, 0, 0, 0, 0, 0]);
@@ -457,7 +463,7 @@ mod tests {
             let interval = Interval { start: KeyPoint::new(BucketId(2), key), end: None };
             RangeDescriptor { id: RangeId(9), interval, ..descriptor() }
         };
-        let with = |anew_at| Created { anew_at, ..began_in_parent() };
+        let with = |reinitialised_at| Created { reinitialised_at, ..began_in_parent() };
         for whole in [with(None), with(Some(NEVER_HERE))] {
             assert!(whole.is_witness_of(&beginning_at(b"m")));
             assert!(!whole.is_witness_of(&beginning_at(b"a")), "that may be older than it");
@@ -501,7 +507,7 @@ mod tests {
         // Range 1 started with the buckets up to 4, merged those up to 8, and split them off again.
         let stored = vec![range(1, 2, 0, 4), range(7, 6, 4, 8)];
         let under = |began| -> Vec<RangeId> {
-            parted_since(stored.clone(), &began).iter().map(Created::range).collect()
+            split_off_since(stored.clone(), &began).iter().map(Created::range).collect()
         };
         assert_eq!(under(range(1, 2, 0, 4)), [RangeId(7)]);
         assert_eq!(under(range(1, 6, 0, 4)), [], "it begins behind the split");
@@ -513,7 +519,7 @@ mod tests {
             origin.parent = RangeId(7);
         }
         let stored = vec![range(1, 2, 0, 8), range(7, 3, 4, 8), ninth];
-        let count = |epoch, to| parted_since(stored.clone(), &range(1, epoch, 0, to)).len();
+        let count = |epoch, to| split_off_since(stored.clone(), &range(1, epoch, 0, to)).len();
         assert_eq!(count(5, 4), 0, "range 7 keeps its rows, in which range 9 may have begun");
         assert_eq!(count(2, 8), 2);
     }
@@ -536,7 +542,7 @@ mod tests {
         let lost = left.remove(3).descriptor;
         // A replica reinitialised after a split.
         left[0].descriptor.interval.end = Some(KeyPoint::new(BucketId(7), *b"k"));
-        left[0].anew_at = Some(9);
+        left[0].reinitialised_at = Some(9);
         assert_eq!(list(8, &left).into_lost(), [lost]);
         let root = left.pop().expect("it comes last").descriptor;
         assert_eq!(list(16, &left).into_lost(), [root], "it is there however many others are");

@@ -29,16 +29,16 @@ use std::sync::{Arc, OnceLock};
 /// The number of consecutive failures at which the rebuild is delayed.
 const TIMES_MAX: u32 = 3;
 /// Failures at most a day apart count as consecutive. Compaction finds most corruption sooner.
-const ROW_MS: u64 = 24 * 60 * 60 * 1000;
+const CONSECUTIVE_WITHIN_MS: u64 = 24 * 60 * 60 * 1000;
 /// How long the rebuild is delayed after too many failures.
-const REST_MS: u64 = 10 * 60 * 1000;
+const REBUILD_DELAY_MS: u64 = 10 * 60 * 1000;
 /// With less free space, a failure may be due to a full disk and is not counted. Flushes and
 /// compactions need several hundred MiB at once.
-const ROOM_BYTES_MIN: u64 = 1 << 30;
+const FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// The progress of a local replica.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Headway {
+pub(crate) struct Progress {
     /// The last index in its newest snapshot.
     held: Option<u64>,
     /// Whether that snapshot's rows match its state hash.
@@ -47,7 +47,7 @@ pub(crate) struct Headway {
     applied: Option<u64>,
 }
 
-impl Headway {
+impl Progress {
     pub(crate) fn of(state: &State) -> Self {
         let newest = state.newest();
         let held = newest.as_ref().and_then(|file| file.contents.last).map(|last| last.index);
@@ -102,7 +102,7 @@ impl Breakage {
     /// Condemns the store because a range with a single replica has wrong rows. Returns `false` if
     /// it was already rebuilt for this range and no later snapshot was correct: another rebuild
     /// would give the same rows and interrupt the other ranges.
-    pub(crate) fn doubt(&self, range: RangeId, now: Headway, why: &str) -> bool {
+    pub(crate) fn doubt(&self, range: RangeId, now: Progress, why: &str) -> bool {
         let mut rebuilt = self.rebuilt.lock();
         let before = rebuilt.get(&range);
         let is_in_vain = before.is_some_and(|&upto| !now.is_right || now.held <= Some(upto));
@@ -123,7 +123,7 @@ impl Breakage {
     }
 
     /// Whether the range needs a new snapshot to prove that the rebuild gave it correct rows.
-    pub(crate) fn wants_proof(&self, range: RangeId, now: Headway) -> bool {
+    pub(crate) fn wants_proof(&self, range: RangeId, now: Progress) -> bool {
         let rebuilt = self.rebuilt.lock();
         let is_due = |&upto: &u64| now.held <= Some(upto) && now.applied > Some(upto);
         rebuilt.get(&range).is_some_and(is_due) && self.why().is_none()
@@ -132,13 +132,13 @@ impl Breakage {
     /// Refuses to rebuild a store that has failed repeatedly and recently.
     pub(crate) fn check_disk(&self) -> Result<(), MetaError> {
         let (times, since_ms) = self.times_in_a_row();
-        if times < TIMES_MAX || since_ms >= REST_MS {
+        if times < TIMES_MAX || since_ms >= REBUILD_DELAY_MS {
             return Ok(());
         }
         Err(MetaError::Map(format!(
             "it has failed {times} times in a row, so its disk is probably faulty. Move the metadata directory to another disk, remove the file {} from it, and restart the node. To retry this disk, restart {} minutes after the last failure",
             self.record().display(),
-            REST_MS / 60_000
+            REBUILD_DELAY_MS / 60_000
         )))
     }
 
@@ -172,7 +172,7 @@ impl Breakage {
 
     fn is_full(&self) -> bool {
         let room = self.host.disk.usage(&self.map);
-        room.is_ok_and(|room| room.free_bytes < ROOM_BYTES_MIN)
+        room.is_ok_and(|room| room.free_bytes < FREE_BYTES_MIN)
     }
 
     /// Increments the durable failure count.
@@ -190,7 +190,7 @@ impl Breakage {
         let (times, last_ms) = noted.unwrap_or_default();
         // The timestamp is in the future if a fast clock has since been corrected.
         let since_ms = self.host.clock.wall_ms().abs_diff(last_ms);
-        if since_ms <= ROW_MS { (times, since_ms) } else { (0, since_ms) }
+        if since_ms <= CONSECUTIVE_WITHIN_MS { (times, since_ms) } else { (0, since_ms) }
     }
 
     /// The file with the failure count and time. It lies outside the store's directory to survive a
@@ -292,15 +292,15 @@ mod tests {
         };
         let now_ms = host.clock.wall_ms();
         assert!(!is_rebuilt(now_ms), "at once");
-        assert!(is_rebuilt(now_ms - REST_MS));
-        assert!(is_rebuilt(now_ms + 2 * ROW_MS), "the clock was wrong by days");
+        assert!(is_rebuilt(now_ms - REBUILD_DELAY_MS));
+        assert!(is_rebuilt(now_ms + 2 * CONSECUTIVE_WITHIN_MS), "the clock was wrong by days");
     }
 
     const ONE: RangeId = RangeId(1);
     const OTHER: RangeId = RangeId(2);
 
-    fn so_far(held: Option<u64>, applied: u64) -> Headway {
-        Headway { held, is_right: true, applied: Some(applied) }
+    fn so_far(held: Option<u64>, applied: u64) -> Progress {
+        Progress { held, is_right: true, applied: Some(applied) }
     }
 
     /// Restarts a node with a condemned store after a power loss, which rebuilds the store.
@@ -351,7 +351,7 @@ mod tests {
     async fn l1_a_disk_on_which_right_rows_rot_again_and_again_is_faulty() {
         let disk = SimDisk::new();
         on(&disk).disk.create_dir_all(Path::new("/meta/map")).expect("made");
-        disk.set_capacity(Some(ROOM_BYTES_MIN / 2));
+        disk.set_capacity(Some(FREE_BYTES_MIN / 2));
         let mut node = Breakage::new(&on(&disk), PathBuf::from("/meta/map"));
         for times in 0..=TIMES_MAX {
             assert!(node.check_disk().is_ok(), "{times}");
@@ -371,7 +371,7 @@ mod tests {
         let first = Breakage::new(&on(&disk), PathBuf::from("/meta/map"));
         assert!(first.doubt(ONE, so_far(None, 9), "a row"));
         let next = rebuild(&disk);
-        let wrong = Headway { is_right: false, ..so_far(Some(10), 11) };
+        let wrong = Progress { is_right: false, ..so_far(Some(10), 11) };
         assert!(!next.doubt(ONE, wrong, "a row") && next.why().is_none());
         assert!(!next.wants_proof(ONE, wrong), "the next one would be as wrong");
     }
@@ -385,7 +385,7 @@ mod tests {
         let breakage = start_and_meet(&host, passing).expect("starts");
         assert!(breakage.why().is_none() && !ashlar_map::is_half_discarded(&disk, map));
 
-        disk.set_capacity(Some(ROOM_BYTES_MIN / 2));
+        disk.set_capacity(Some(FREE_BYTES_MIN / 2));
         for _ in 0..=TIMES_MAX {
             let broken = MapError::Broken("no more rows".to_owned());
             let breakage = start_and_meet(&host, broken).expect("rebuilt each time");

@@ -209,7 +209,7 @@ pub(crate) struct Effect {
 /// The range that a batch merges into this one, if any. Most batches are ruled out without
 /// decoding.
 pub(crate) fn joined_by(batch: &[u8]) -> Option<RangeDescriptor> {
-    if !is_lone_duty(batch) {
+    if !is_single_internal_command(batch) {
         return None;
     }
     let Batch { commands, .. } = decode(batch).ok()?;
@@ -222,7 +222,7 @@ pub(crate) fn joined_by(batch: &[u8]) -> Option<RangeDescriptor> {
 
 /// Whether a batch is a single command without a caller. Skips the version byte and two varints
 /// (epoch and time), then checks the command count and the caller's option tag.
-fn is_lone_duty(batch: &[u8]) -> bool {
+fn is_single_internal_command(batch: &[u8]) -> bool {
     let mut rest = batch.get(1..).unwrap_or_default();
     for _ in 0..2 {
         let end = rest.iter().position(|byte| byte & 0x80 == 0);
@@ -344,7 +344,10 @@ mod tests {
         };
         assert_eq!(joined_by(&batch(200, vec![join])), Some(range));
         assert_eq!(joined_by(&batch(1, vec![RangeOp::ReportHash])), None);
-        assert!(!is_lone_duty(&batch(1, vec![RangeOp::ReportHash, RangeOp::ReportHash])));
+        assert!(!is_single_internal_command(&batch(
+            1,
+            vec![RangeOp::ReportHash, RangeOp::ReportHash]
+        )));
         assert_eq!(joined_by(b""), None);
     }
 }

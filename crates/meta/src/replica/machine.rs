@@ -84,7 +84,7 @@ pub(crate) enum NotTaken {
     /// It is corrupt, or does not match its state hash.
     Damaged(String),
     /// It predates a split. The leader must build and send a newer one.
-    OfBefore(String),
+    Stale(String),
 }
 
 /// Whether a read has found an invalid row.
@@ -122,7 +122,7 @@ pub(crate) struct State {
     /// Whether another range has been merged into this one.
     has_joined: AtomicBool,
     /// Whether the last merge may still have to be reported to the root.
-    has_untold_merge: AtomicBool,
+    has_unreported_merge: AtomicBool,
     /// Set if the range's apply version is newer than this binary supports.
     outgrown: OnceLock<String>,
     /// Set if applying or loading found inconsistent rows, which would stop the range again.
@@ -133,7 +133,7 @@ pub(crate) struct State {
     /// Serialises snapshot builds, which share one temporary file name.
     building: Mutex<()>,
     /// When a snapshot build last failed.
-    unbuilt: Mutex<Option<Monotonic>>,
+    build_failed_at: Mutex<Option<Monotonic>>,
     /// The local replicas that were split from this range.
     children: Mutex<Vec<Weak<State>>>,
     /// Makes comparing with the newest snapshot and renaming atomic, so that a slow build cannot
@@ -151,9 +151,9 @@ pub(crate) struct State {
     /// until all voters have agreed on it once.
     copied: AtomicBool,
     /// The rows are known not to match the state hash.
-    spoilt: AtomicBool,
+    mismatch: AtomicBool,
     /// No correct copy exists, so the replica continues with the mismatching rows.
-    goes_on_spoilt: AtomicBool,
+    accepts_mismatch: AtomicBool,
     /// Whether reads have found invalid rows.
     doubt: Mutex<Doubt>,
     /// Receives applied entries while this replica is being archived.
@@ -261,7 +261,7 @@ impl State {
         newest: Option<SnapshotFile>,
     ) -> Self {
         let is_wrong = |file: &SnapshotFile| file.is_verified && !file.is_right;
-        let spoilt = AtomicBool::new(newest.as_ref().is_some_and(is_wrong));
+        let mismatch = AtomicBool::new(newest.as_ref().is_some_and(is_wrong));
         let newest = Mutex::new(newest.map(Arc::new));
         let log_bytes = wal.live_bytes(first.id);
         let is_copy = snapshots.is_copy();
@@ -281,12 +281,12 @@ impl State {
             time: Arc::new(EntryTime::new(host)),
             next_expiry_ms: AtomicU64::new(u64::MAX),
             has_joined: AtomicBool::new(false),
-            has_untold_merge: AtomicBool::new(false),
+            has_unreported_merge: AtomicBool::new(false),
             outgrown: OnceLock::new(),
             contradiction: OnceLock::new(),
             newest,
             building: Mutex::default(),
-            unbuilt: Mutex::default(),
+            build_failed_at: Mutex::default(),
             children: Mutex::default(),
             publishing: Mutex::default(),
             log_bytes: AtomicU64::new(log_bytes),
@@ -295,8 +295,8 @@ impl State {
             reader: Mutex::default(),
             marks: Mutex::default(),
             copied: AtomicBool::new(is_copy),
-            spoilt,
-            goes_on_spoilt: AtomicBool::new(false),
+            mismatch,
+            accepts_mismatch: AtomicBool::new(false),
             doubt: Mutex::default(),
             archive_tail: Mutex::default(),
             apply_seconds: metrics::histogram!("ashlar_raft_apply_seconds"),
@@ -315,7 +315,7 @@ impl State {
 
     /// Whether the next entry, of any kind, would remove expired rows.
     pub(crate) fn has_expired(&self) -> bool {
-        self.next_expiry_ms.load(Ordering::Relaxed) <= self.time.behind_next_entry()
+        self.next_expiry_ms.load(Ordering::Relaxed) <= self.time.after_next_entry()
     }
 
     pub(crate) fn next_expiry_ms(&self) -> u64 {
@@ -328,8 +328,8 @@ impl State {
     }
 
     /// Whether the last merge may still have to be reported to the root.
-    pub(crate) fn has_untold_merge(&self) -> bool {
-        self.has_untold_merge.load(Ordering::Relaxed)
+    pub(crate) fn has_unreported_merge(&self) -> bool {
+        self.has_unreported_merge.load(Ordering::Relaxed)
     }
 
     /// Converts the error, and records it if it is permanent: an unsupported apply version or
@@ -361,9 +361,9 @@ impl State {
         self.apply_version.store(ledger.apply_version(), Ordering::Relaxed);
         self.time.note_applied(ledger.time_ms());
         self.next_expiry_ms.store(ledger.next_expiry_ms(), Ordering::Relaxed);
-        let (has_joined, has_untold_merge) = ledger.merges();
+        let (has_joined, has_unreported_merge) = ledger.merges();
         self.has_joined.store(has_joined, Ordering::Relaxed);
-        self.has_untold_merge.store(has_untold_merge, Ordering::Relaxed);
+        self.has_unreported_merge.store(has_unreported_merge, Ordering::Relaxed);
         let Some(applied) = ledger.descriptor() else { return };
         let mut known = self.descriptor.lock();
         if **known != *applied {
@@ -386,7 +386,7 @@ impl State {
         }
         let verified =
             verified.inspect_err(|_| pending.has_failed.store(true, Ordering::Relaxed))?;
-        self.note_spoilt(&verified);
+        self.check_own_snapshot(&verified);
         *self.newest.lock() = Some(Arc::new(verified));
         Ok(())
     }
@@ -416,15 +416,15 @@ impl State {
 
     /// Whether the retry delay after a failed snapshot has passed.
     pub(crate) fn may_build(&self) -> bool {
-        let unbuilt = self.unbuilt.lock();
-        unbuilt.is_none_or(|when| self.host.clock.now() - when >= BUILD_AGAIN_AFTER)
+        let build_failed_at = self.build_failed_at.lock();
+        build_failed_at.is_none_or(|when| self.host.clock.now() - when >= BUILD_AGAIN_AFTER)
     }
 
-    fn note_unbuilt(&self, error: &io::Error) {
+    fn note_build_failure(&self, error: &io::Error) {
         tracing::warn!(range = %self.range, %error, "cannot write a snapshot; the log is kept until a retry succeeds");
         metrics::counter!("ashlar_raft_unbuilt_snapshots_total").increment(1);
         let now = self.host.clock.now();
-        *self.unbuilt.lock() = Some(now);
+        *self.build_failed_at.lock() = Some(now);
     }
 
     /// Registers a local replica that was split from this range.
@@ -442,7 +442,7 @@ impl State {
 
     /// Ensures that the range has its own snapshot, if it has applied anything in `view`.
     /// Concurrent callers share one build, and a failed build is retried at most once a second.
-    pub(crate) fn secure(&self, view: &dyn View) -> io::Result<()> {
+    pub(crate) fn ensure_snapshot(&self, view: &dyn View) -> io::Result<()> {
         if self.newest().is_some() || read_applied(view, self.range)?.0.is_none() {
             return Ok(());
         }
@@ -453,22 +453,22 @@ impl State {
         if !self.may_build() {
             return Err(io::Error::other(format!("{} has no snapshot yet", self.range)));
         }
-        self.build_alone(view).map(drop).inspect_err(|error| self.note_unbuilt(error))
+        self.build_alone(view).map(drop).inspect_err(|error| self.note_build_failure(error))
     }
 
     /// Snapshots, from the same view, each child that has no snapshot. Must precede a newer
     /// snapshot of this range: the older one and its log are the only copy of such a child's
     /// initial state (R8).
-    fn secure_children(&self, view: &dyn View) -> io::Result<()> {
+    fn snapshot_children(&self, view: &dyn View) -> io::Result<()> {
         if bug!("child-is-not-secured") {
             return Ok(());
         }
         let children = self.children.lock().clone();
-        children.iter().filter_map(Weak::upgrade).try_for_each(|child| child.secure(view))
+        children.iter().filter_map(Weak::upgrade).try_for_each(|child| child.ensure_snapshot(view))
     }
 
     /// Ensures that a snapshot includes `entry`, so that the range never restarts from before it.
-    pub(crate) fn keep_behind(&self, entry: LogId) -> io::Result<()> {
+    pub(crate) fn snapshot_past(&self, entry: LogId) -> io::Result<()> {
         let held = self.newest().and_then(|file| file.contents.last);
         if held.is_some_and(|last| last.index >= entry.index) {
             return Ok(());
@@ -478,7 +478,7 @@ impl State {
             // The replica was reinitialised and is waiting for a current snapshot.
             None => Ok(()),
             Some(applied) if applied.index >= entry.index && self.may_build() => {
-                self.build(&*view).map(drop).inspect_err(|error| self.note_unbuilt(error))
+                self.build(&*view).map(drop).inspect_err(|error| self.note_build_failure(error))
             }
             Some(_) => {
                 let why = format!("{} has no snapshot newer than the split yet", self.range);
@@ -583,19 +583,19 @@ impl State {
     }
 
     /// Whether the rows are known not to match the state hash.
-    pub(crate) fn is_spoilt(&self) -> bool {
-        self.spoilt.load(Ordering::Relaxed)
+    pub(crate) fn has_mismatch(&self) -> bool {
+        self.mismatch.load(Ordering::Relaxed)
     }
 
     /// Records that the rows do not match the state hash.
     pub(crate) fn note_mismatch(&self) {
-        self.spoilt.store(true, Ordering::Relaxed);
+        self.mismatch.store(true, Ordering::Relaxed);
     }
 
     /// Whether the only replica of a range should keep its older snapshot rather than replace it
     /// with a mismatching one.
     pub(crate) fn keeps_older_snapshot(&self) -> bool {
-        !self.goes_on_spoilt.load(Ordering::Relaxed)
+        !self.accepts_mismatch.load(Ordering::Relaxed)
     }
 
     /// Whether correct rows can be rebuilt from the newest snapshot, or from the whole log.
@@ -605,8 +605,8 @@ impl State {
 
     /// Accepts the mismatching rows because no correct copy exists. Their snapshots are published
     /// from now on.
-    pub(crate) fn go_on_spoilt(&self) {
-        self.goes_on_spoilt.store(true, Ordering::Relaxed);
+    pub(crate) fn accept_mismatch(&self) {
+        self.accepts_mismatch.store(true, Ordering::Relaxed);
     }
 
     /// Schedules a full scan if a read failed on an invalid row. Such a read would fail forever,
@@ -640,7 +640,7 @@ impl State {
         };
         *self.doubt.lock() = Doubt::Settled;
         if has_rotted {
-            self.spoilt.store(true, Ordering::Relaxed);
+            self.mismatch.store(true, Ordering::Relaxed);
         }
         tracing::error!(range = %self.range, has_rotted, "the replica has an unreadable or inconsistent row");
     }
@@ -663,7 +663,7 @@ impl State {
 
     /// Loads the state machine from the store. Without an applied log id, as after an interrupted
     /// installation, deletes any rows and starts empty.
-    fn load(&self) -> io::Result<Standing> {
+    fn load(&self) -> io::Result<AppliedState> {
         let (applied, membership) = read_applied(&*self.map.view(), self.range)?;
         if applied.is_none() {
             remove_all_rows(&*self.map, &self.first)?;
@@ -677,22 +677,28 @@ impl State {
         *self.doubt.lock() = Doubt::None;
         *self.reader.lock() = Some(ledger.reader());
         self.report_change();
-        Ok(Standing { ledger, membership })
+        Ok(AppliedState { ledger, membership })
     }
 
     /// Applies entries in order, one batch each, and answers their proposers. Stops at a split,
     /// which is returned evaluated but unwritten.
     fn apply_all(
         &self,
-        at: &mut Standing,
+        at: &mut AppliedState,
         items: &mut VecDeque<EntryResponder<Types>>,
-    ) -> io::Result<Option<Parting>> {
+    ) -> io::Result<Option<PendingSplit>> {
         while let Some((entry, waiting)) = items.pop_front() {
             let began = self.host.clock.now();
-            let effect = self.judge(at, &entry)?;
+            let effect = self.evaluate(at, &entry)?;
             self.buffer_for_archive(&entry);
             if let Some(child) = effect.child.clone() {
-                return Ok(Some(Parting { entry: entry.log_id, child, effect, waiting, began }));
+                return Ok(Some(PendingSplit {
+                    entry: entry.log_id,
+                    child,
+                    effect,
+                    waiting,
+                    began,
+                }));
             }
             if let Some(ended) = &effect.joined {
                 // The entry carries all rows of the merged range. Existing ones are left over from
@@ -718,7 +724,7 @@ impl State {
         tail.lock().push(ashlar_wal::Entry { index, term, payload: payload_bytes(entry) });
     }
 
-    fn judge(&self, at: &mut Standing, entry: &Entry) -> io::Result<Effect> {
+    fn evaluate(&self, at: &mut AppliedState, entry: &Entry) -> io::Result<Effect> {
         match &entry.payload {
             EntryPayload::Blank => Ok(Effect::default()),
             EntryPayload::Membership(fresh) => {
@@ -742,7 +748,7 @@ impl State {
         }
     }
 
-    fn write(&self, at: &Standing, entry: LogId, effect: Effect) -> io::Result<Results> {
+    fn write(&self, at: &AppliedState, entry: LogId, effect: Effect) -> io::Result<Results> {
         let Effect { results, mut writes, .. } = effect;
         self.new_content.record(&writes);
         let removed = writes.0.iter().filter(|(key, value)| value.is_none() && is_scanned(key));
@@ -761,7 +767,7 @@ impl State {
 
     fn answer(
         &self,
-        at: &Standing,
+        at: &AppliedState,
         entry: LogId,
         began: Monotonic,
         waiting: Waiting,
@@ -779,8 +785,13 @@ impl State {
 
     /// Writes a split and, if `inherits`, the child's initial state in one batch. Otherwise the
     /// child is left to start from its own snapshot, as after a resync.
-    fn part(&self, at: &Standing, parting: Parting, inherits: bool) -> io::Result<()> {
-        let Parting { entry, child, mut effect, waiting, began } = parting;
+    fn part(
+        &self,
+        at: &AppliedState,
+        pending_split: PendingSplit,
+        inherits: bool,
+    ) -> io::Result<()> {
+        let PendingSplit { entry, child, mut effect, waiting, began } = pending_split;
         if applied_row(&*self.map.view(), child.id)?.is_some() {
             let before = "the child range already has rows from before the split";
             return Err(io::Error::other(format!("{}: {before}", self.range)));
@@ -820,7 +831,7 @@ impl State {
 
     /// As `build`, for a caller that holds `building`.
     fn build_alone(&self, view: &dyn View) -> io::Result<Arc<SnapshotFile>> {
-        self.secure_children(view)?;
+        self.snapshot_children(view)?;
         let log_bytes = self.log_bytes.load(Ordering::Relaxed);
         let content_bytes = self.new_content.bytes();
         let (last, membership) = read_applied(view, self.range)?;
@@ -828,7 +839,7 @@ impl State {
         let contents = Contents { range: self.range.0, last, membership };
         let is_only = contents.membership.membership().voter_ids().count() == 1;
         let built = self.write_file(view, &contents).and_then(|built| {
-            self.note_spoilt(&built);
+            self.check_own_snapshot(&built);
             if !built.is_right && is_only && self.keeps_older_snapshot() {
                 let why =
                     "the replica's rows are corrupt; keeping the previous snapshot and the log for recovery";
@@ -863,7 +874,7 @@ impl State {
     }
 
     /// Verifies a received snapshot and checks that this replica may install it (R4).
-    pub(crate) fn take_in(&self, incoming: Incoming) -> Result<SnapshotFile, NotTaken> {
+    pub(crate) fn accept_snapshot(&self, incoming: Incoming) -> Result<SnapshotFile, NotTaken> {
         let received = self.snapshots.received(incoming).map_err(|error| match error {
             error @ SnapshotError::Disk(..) => NotTaken::Disk(error),
             damaged => NotTaken::Damaged(damaged.to_string()),
@@ -874,7 +885,7 @@ impl State {
             return Err(NotTaken::Damaged(why.to_owned()));
         }
         match self.refusal_of(&received) {
-            Some(refusal) => Err(NotTaken::OfBefore(refusal)),
+            Some(refusal) => Err(NotTaken::Stale(refusal)),
             None => Ok(received),
         }
     }
@@ -895,8 +906,8 @@ impl State {
     }
 
     /// Records a mismatch in a local snapshot. Other replicas reject such a snapshot.
-    fn note_spoilt(&self, own: &SnapshotFile) {
-        if !own.is_right && !self.spoilt.swap(true, Ordering::Relaxed) {
+    fn check_own_snapshot(&self, own: &SnapshotFile) {
+        if !own.is_right && !self.mismatch.swap(true, Ordering::Relaxed) {
             tracing::error!(range = %self.range, "the new snapshot's rows do not match its state hash");
         }
     }
@@ -921,7 +932,7 @@ impl State {
         if let Some(refusal) = self.refusal_of(file) {
             return Err(io::Error::other(refusal));
         }
-        self.secure_children(&*self.map.view())?;
+        self.snapshot_children(&*self.map.view())?;
         // Reinstalling the replica's own snapshot after a crash does not make it a copy.
         if file.is_received() {
             self.mark_copy()?;
@@ -962,7 +973,7 @@ impl State {
 }
 
 /// The catalog state machine and the membership after the last applied entry.
-struct Standing {
+struct AppliedState {
     ledger: Ledger,
     membership: StoredMembership,
 }
@@ -971,7 +982,7 @@ struct Standing {
 type Waiting = Option<ApplyResponder<Types>>;
 
 /// An evaluated split, to be written once the child's creation is durable.
-struct Parting {
+struct PendingSplit {
     entry: LogId,
     child: RangeDescriptor,
     effect: Effect,
@@ -987,16 +998,20 @@ pub(crate) struct Machine {
     births: Births,
     /// The replica may have been a member up to this index before it was reinitialised. Splits up
     /// to here create no local child.
-    anew_at: Option<u64>,
+    reinitialised_at: Option<u64>,
     /// `None` after a failed apply; the group must then be reopened.
-    standing: Option<Standing>,
+    applied_state: Option<AppliedState>,
 }
 
 impl Machine {
     /// Loads the state machine, which is the only writer of the range's rows.
-    pub(crate) fn new(state: Arc<State>, births: Births, anew_at: Option<u64>) -> io::Result<Self> {
-        let standing = Some(state.load()?);
-        Ok(Self { state, births, anew_at, standing })
+    pub(crate) fn new(
+        state: Arc<State>,
+        births: Births,
+        reinitialised_at: Option<u64>,
+    ) -> io::Result<Self> {
+        let applied_state = Some(state.load()?);
+        Ok(Self { state, births, reinitialised_at, applied_state })
     }
 
     /// Applies a split. The child is recorded in the WAL before any of its rows are written.
@@ -1004,44 +1019,54 @@ impl Machine {
     /// A replay finds the existing child and preserves its vote and entries (R5, R7). No child is
     /// created if this node may have voted in it and forgotten: after this replica was
     /// reinitialised, or after the child left the node. Such a child returns only through a resync.
-    async fn part(&self, at: Standing, parting: Parting) -> io::Result<Standing> {
-        let child = parting.child.id;
-        let _deciding = self.births.nursery.deciding.lock().await;
+    async fn part(
+        &self,
+        at: AppliedState,
+        pending_split: PendingSplit,
+    ) -> io::Result<AppliedState> {
+        let child = pending_split.child.id;
+        let _deciding = self.births.creation_queue.deciding.lock().await;
         let known = Created::stored(&self.state.wal, child)?;
         let known = known.filter(|_| !bug!("replay-begins-the-child-anew"));
-        let may_have_been = self.anew_at.is_some_and(|anew_at| parting.entry.index <= anew_at);
+        let may_have_been = self
+            .reinitialised_at
+            .is_some_and(|reinitialised_at| pending_split.entry.index <= reinitialised_at);
         // A child that left this node has lost its votes.
         let has_left = self.state.wal.state(child).dropped && !bug!("replay-bears-what-has-left");
         let inherits = match &known {
-            Some(known) => known.first() == Some(parting.entry),
+            Some(known) => known.first() == Some(pending_split.entry),
             None => !may_have_been && !has_left,
         };
         let born = match known {
-            None if inherits => Some(self.give_birth(&at, &parting).await?),
+            None if inherits => Some(self.create_child(&at, &pending_split).await?),
             Some(_) | None => None,
         };
         let state = self.state.clone();
         let written = self.state.host.tasks.run_blocking(move || {
-            state.part(&at, parting, inherits)?;
+            state.part(&at, pending_split, inherits)?;
             Ok::<_, io::Error>(at)
         });
         let written = written.await;
         // Hand over the child even if the write failed. It exists in the WAL, and waits until this
         // range restarts and passes the split.
         if let Some(born) = born {
-            self.births.nursery.bring(born);
+            self.births.creation_queue.bring(born);
         }
         written
     }
 
-    async fn give_birth(&self, at: &Standing, parting: &Parting) -> io::Result<Born> {
-        let state = self.state.child(&parting.child)?;
+    async fn create_child(
+        &self,
+        at: &AppliedState,
+        pending_split: &PendingSplit,
+    ) -> io::Result<Born> {
+        let state = self.state.child(&pending_split.child)?;
         // Register the child before this range can publish a snapshot past the split (R8).
         self.state.adopt(&state);
         let parted = Parted {
-            child: parting.child.clone(),
+            child: pending_split.child.clone(),
             parent: self.state.range,
-            split: parting.entry,
+            split: pending_split.entry,
             membership: at.membership.clone(),
         };
         let birth = Birth::parted(&self.births, parted).write(&self.state.wal).await;
@@ -1075,7 +1100,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
             Ok(built) => return Ok(built.to_library()),
             Err(error) => error,
         };
-        self.state.note_unbuilt(&error);
+        self.state.note_build_failure(&error);
         if self.is_needed {
             return Err(error);
         }
@@ -1093,7 +1118,7 @@ pub(crate) async fn write_first(replica: Weak<State>, ended: Shutdown) {
     while let Some(state) = replica.upgrade().filter(|_| !ended.is_requested()) {
         let (tasks, clock) = (state.host.tasks.clone(), state.host.clock.clone());
         let turn = state.snapshots.turn();
-        let writing = move || turn.is_some() && state.secure(&*state.map.view()).is_ok();
+        let writing = move || turn.is_some() && state.ensure_snapshot(&*state.map.view()).is_ok();
         if tasks.run_blocking(writing).await {
             return;
         }
@@ -1116,21 +1141,21 @@ impl RaftStateMachine<Types> for Machine {
         let mut steps = entries.ready_chunks(APPLY_STEP);
         while let Some(step) = steps.next().await {
             let mut items = step.into_iter().collect::<io::Result<VecDeque<_>>>()?;
-            let at = self.standing.take();
+            let at = self.applied_state.take();
             let mut at = at.ok_or_else(|| io::Error::other("the range is stopped"))?;
             while !items.is_empty() {
                 let state = self.state.clone();
                 let applied = self.state.host.tasks.run_blocking(move || {
-                    let parting = state.apply_all(&mut at, &mut items)?;
-                    Ok::<_, io::Error>((at, items, parting))
+                    let pending_split = state.apply_all(&mut at, &mut items)?;
+                    Ok::<_, io::Error>((at, items, pending_split))
                 });
-                let parting;
-                (at, items, parting) = applied.await?;
-                if let Some(parting) = parting {
-                    at = self.part(at, parting).await?;
+                let pending_split;
+                (at, items, pending_split) = applied.await?;
+                if let Some(pending_split) = pending_split {
+                    at = self.part(at, pending_split).await?;
                 }
             }
-            self.standing = Some(at);
+            self.applied_state = Some(at);
         }
         Ok(())
     }
@@ -1162,7 +1187,7 @@ impl RaftStateMachine<Types> for Machine {
             state.install(&snapshot)?;
             state.load()
         });
-        self.standing = Some(installed.await?);
+        self.applied_state = Some(installed.await?);
         self.record(Record::Installed).await?;
         tracing::info!(range = %self.state.range, "snapshot installed");
         Ok(())
@@ -1330,7 +1355,8 @@ mod tests {
     async fn l1_who_asks_for_the_first_snapshot_of_what_has_split_off_holds_up_nobody() {
         let directory = tempfile::tempdir().expect("a directory");
         let parent = state(directory.path());
-        let births = Births { cluster: ClusterId(7), node: NodeId(1), nursery: Arc::default() };
+        let births =
+            Births { cluster: ClusterId(7), node: NodeId(1), creation_queue: Arc::default() };
         let (split, whole) = (log_id(1, 7), descriptor(4, 2, 5, 9));
         let parted = Parted {
             child: whole.clone(),
@@ -1381,14 +1407,14 @@ mod tests {
         put_applied(&state, 10);
         let in_the_way = directory.path().join("range-3.building");
         std::fs::create_dir(&in_the_way).expect("made");
-        let secure = || state.secure(&*state.map.view());
-        secure().expect_err("there is no room");
+        let ensure_snapshot = || state.ensure_snapshot(&*state.map.view());
+        ensure_snapshot().expect_err("there is no room");
         std::fs::remove_dir(&in_the_way).expect("removed");
-        let failed = state.unbuilt.lock().replace(state.host.clock.now());
+        let failed = state.build_failed_at.lock().replace(state.host.clock.now());
         assert!(failed.is_some(), "the others know of it");
-        assert!(secure().is_err() && state.newest().is_none(), "not at once again");
-        *state.unbuilt.lock() = None;
-        secure().expect("built");
+        assert!(ensure_snapshot().is_err() && state.newest().is_none(), "not at once again");
+        *state.build_failed_at.lock() = None;
+        ensure_snapshot().expect("built");
         assert!(state.newest().is_some());
         state.wal.close().await;
     }
@@ -1415,7 +1441,7 @@ mod tests {
         let state = state(directory.path());
         put_head(&state, &descriptor(3, 1, 0, 9));
         put_applied(&state, 12);
-        state.secure(&Overtaken(&state)).expect("there is one");
+        state.ensure_snapshot(&Overtaken(&state)).expect("there is one");
         let kept = state.newest().expect("there is one");
         assert_eq!(kept.contents.last, Some(log_id(1, 10)), "that of the other");
         state.wal.close().await;
@@ -1471,7 +1497,8 @@ mod tests {
     async fn l1_a_node_writes_a_few_snapshots_at_once_however_many_are_due() {
         let directory = tempfile::tempdir().expect("a directory");
         let state = Arc::new(state(directory.path()));
-        let births = Births { cluster: ClusterId(7), node: NodeId(1), nursery: Arc::default() };
+        let births =
+            Births { cluster: ClusterId(7), node: NodeId(1), creation_queue: Arc::default() };
         let mut machine = Machine::new(state.clone(), births, None).expect("loaded");
         let other = state.snapshots.of(4);
         let mut others: Vec<_> = (0..WRITTEN_AT_ONCE).map(|_| other.turn()).collect();
@@ -1600,15 +1627,15 @@ mod tests {
         put_head(&state, &descriptor(3, 1, 0, 9));
         put_applied(&state, 7);
         let file = state.build(&*state.map.view()).expect("built");
-        assert!(file.is_right && !state.is_spoilt());
+        assert!(file.is_right && !state.has_mismatch());
         // Bypasses the log.
         put_objects(&state, 2..3);
         put_applied(&state, 8);
-        let spoilt = state.build(&*state.map.view()).expect("built");
-        assert!(!spoilt.is_right && state.is_spoilt());
+        let mismatch = state.build(&*state.map.view()).expect("built");
+        assert!(!mismatch.is_right && state.has_mismatch());
 
         let other = self::state(&directory.path().join("other"));
-        let refused = other.take_in(sent(&other, &spoilt)).expect_err("it would spread");
+        let refused = other.accept_snapshot(sent(&other, &mismatch)).expect_err("it would spread");
         assert!(matches!(&refused, NotTaken::Damaged(why) if why.contains("state hash")));
         assert!(other.newest().is_none());
         state.wal.close().await;
@@ -1632,9 +1659,9 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let state = with_unverified_snapshot(directory.path());
         state.install(&state.newest().expect("there")).expect_err("it is unverified");
-        assert!(state.needs_snapshot() && !state.is_spoilt());
+        assert!(state.needs_snapshot() && !state.has_mismatch());
         assert!(!state.has_right_snapshot());
-        assert!(!state.needs_snapshot() && state.is_spoilt() && !state.has_failed_snapshot());
+        assert!(!state.needs_snapshot() && state.has_mismatch() && !state.has_failed_snapshot());
         state.wal.close().await;
     }
 
@@ -1646,7 +1673,7 @@ mod tests {
         let file = state.host.disk.open(&pending.path, ashlar_host::OpenMode::ReadWrite);
         file.expect("there").write_at(b"rot", 1 << 20).expect("written");
         assert!(
-            matches!(state.take_in(sent(&state, &pending)), Err(NotTaken::Damaged(why)) if why.contains("checksum"))
+            matches!(state.accept_snapshot(sent(&state, &pending)), Err(NotTaken::Damaged(why)) if why.contains("checksum"))
         );
         assert!(matches!(state.verify_snapshot(), Err(SnapshotError::Damaged(..))));
         assert!(state.has_failed_snapshot());
@@ -1675,7 +1702,7 @@ mod tests {
         assert!(!state.is_copy());
         state.marks.lock().note((8, 1));
 
-        let taken = state.take_in(sent(&state, &own)).expect("whole");
+        let taken = state.accept_snapshot(sent(&state, &own)).expect("whole");
         state.install(&taken).expect("installed");
         assert!(state.is_copy() && state.snapshots.is_copy(), "also after a start");
         state.end_copy(8).expect("noted");
@@ -1730,15 +1757,15 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let state = state(directory.path());
         let held = || state.newest().and_then(|file| file.contents.last).map(|last| last.index);
-        state.keep_behind(log_id(1, 7)).expect("nothing is here that could begin again");
+        state.snapshot_past(log_id(1, 7)).expect("nothing is here that could begin again");
         assert_eq!(held(), None);
         put_applied(&state, 6);
-        assert!(state.keep_behind(log_id(1, 7)).is_err(), "the entry is still to come");
+        assert!(state.snapshot_past(log_id(1, 7)).is_err(), "the entry is still to come");
         put_applied(&state, 9);
-        state.keep_behind(log_id(1, 7)).expect("built");
+        state.snapshot_past(log_id(1, 7)).expect("built");
         assert_eq!(held(), Some(9));
         put_applied(&state, 12);
-        state.keep_behind(log_id(1, 7)).expect("there is one");
+        state.snapshot_past(log_id(1, 7)).expect("there is one");
         assert_eq!(held(), Some(9));
         state.wal.close().await;
     }

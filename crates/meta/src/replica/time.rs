@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The limit for extrapolating cluster time with the monotonic clock. The root's leader advances it
 /// every minute, so a longer standstill has a cause and is respected.
-const GOES_ON_FOR: Duration = Duration::from_secs(120);
+const EXTRAPOLATION_MAX: Duration = Duration::from_secs(120);
 
 /// The source of timestamps for one range's entries.
 pub(crate) struct EntryTime {
@@ -48,7 +48,7 @@ impl EntryTime {
     }
 
     /// The range's time once its next entry is applied.
-    pub(crate) fn behind_next_entry(&self) -> u64 {
+    pub(crate) fn after_next_entry(&self) -> u64 {
         self.of_next_entry().max(self.applied_ms.load(Ordering::Relaxed))
     }
 
@@ -57,7 +57,7 @@ impl EntryTime {
         let told = *self.told.lock();
         match told {
             Some((since, time_ms)) => {
-                let gone = (self.host.clock.now() - since).min(GOES_ON_FOR).as_millis();
+                let gone = (self.host.clock.now() - since).min(EXTRAPOLATION_MAX).as_millis();
                 time_ms.saturating_add(u64::try_from(gone).unwrap_or(0))
             }
             None => 0,

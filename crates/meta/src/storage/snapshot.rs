@@ -511,7 +511,7 @@ impl Default for Turns {
 }
 
 /// Fails if a snapshot of `taken_bytes` so far leaves too little free space.
-fn check_room(disk: &dyn Disk, path: &Path, taken_bytes: u64) -> io::Result<()> {
+fn check_free_space(disk: &dyn Disk, path: &Path, taken_bytes: u64) -> io::Result<()> {
     if taken_bytes < CHECKED_FROM_BYTES {
         return Ok(());
     }
@@ -552,8 +552,8 @@ impl SnapshotWriter {
         if ready.is_empty() {
             return Ok(());
         }
-        let has_room = check_room(&*self.disk, &self.path, self.at);
-        let written = has_room.and_then(|()| self.file.write_at(ready, self.at));
+        let has_space = check_free_space(&*self.disk, &self.path, self.at);
+        let written = has_space.and_then(|()| self.file.write_at(ready, self.at));
         written.map_err(|error| SnapshotError::Disk(self.path.clone(), error))?;
         self.at += ready.len() as u64;
         ready.clear();
@@ -648,8 +648,8 @@ impl Snapshots {
     }
 
     /// Fails if a partly received snapshot leaves too little free space.
-    pub(crate) fn check_room(&self, taken_bytes: u64) -> io::Result<()> {
-        check_room(&*self.disk, &self.directory, taken_bytes)
+    pub(crate) fn check_free_space(&self, taken_bytes: u64) -> io::Result<()> {
+        check_free_space(&*self.disk, &self.directory, taken_bytes)
     }
 
     fn path(&self, kind: &str) -> PathBuf {
