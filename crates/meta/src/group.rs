@@ -503,8 +503,8 @@ impl Group {
     }
 }
 
-/// Whether a reinitialised replica's log has not yet reached `reinitialised_at`, and so may lack its own
-/// removal. With such a log it would vote for any candidate, including one with an obsolete
+/// Whether a reinitialised replica's log has not yet reached `reinitialised_at`, and so may lack
+/// its own removal. With such a log it would vote for any candidate, including one with an obsolete
 /// membership. The two could then overwrite acknowledged entries (R1, R5).
 fn has_forgotten(state: &State, reinitialised_at: Option<u64>) -> bool {
     let Some(reinitialised_at) =

@@ -31,8 +31,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// The `reinitialised_at` of a replica that starts empty but was never on this node before. No real removal
-/// has index 0.
+/// The `reinitialised_at` of a replica that starts empty but was never on this node before. No real
+/// removal has index 0.
 pub(crate) const NEVER_HERE: u64 = 0;
 
 /// A replica's initial state, as recorded in the WAL.
