@@ -17,7 +17,7 @@ const MARK: u8 = 0x80;
 /// A shard on a given disk.
 pub type ShardId = (ExtentId, Slot);
 
-/// See the module.
+/// The shard list of one disk, for the mark and sweep of an audit.
 #[derive(Debug)]
 pub struct Census {
     disk: DiskId,

@@ -1,7 +1,9 @@
-//! Deleting shards that nothing names any more. A caller's word is not enough: the range that has the extents in its gc
-//! queue is asked, here, for every request (D2). An extent that is in the queue is never named again, so the answer
-//! cannot grow old, and a request that comes late, twice or from a caller that is no leader any more deletes nothing
-//! that is named.
+//! Deletes garbage shards on request.
+//!
+//! The caller is not trusted. For every request this node confirms with the range that the extents
+//! are in its GC queue (D2). An extent in that queue is never referenced again, so the confirmation
+//! cannot become stale, and a request that is late, repeated or from a deposed leader cannot delete
+//! live data.
 
 use crate::DataNode;
 use ashlar_client::Client;
@@ -14,10 +16,10 @@ use futures::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Says which extents a range has in its gc queue.
+/// Confirms that extents are in a range's GC queue.
 #[async_trait]
 pub trait GarbageJudge: Send + Sync + 'static {
-    /// One answer for each extent. The error says why the range could not be asked.
+    /// Returns one answer per extent, or why the range could not be queried.
     async fn are_collectable(
         &self,
         at: &KeyPoint,
@@ -36,7 +38,7 @@ impl GarbageJudge for Client {
     }
 }
 
-/// Why nothing of a request was done.
+/// Why a whole request was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CollectError {
     #[error("the request lists {0} shards; the limit is {COLLECT_SHARDS_MAX}")]
@@ -45,8 +47,8 @@ pub(crate) enum CollectError {
     NotJudged(String),
 }
 
-/// Shards that their ranges have let go, and that are still here: a disk that takes no writes deletes nothing, and one that hangs
-/// does not say whether it has. No extent is ever taken out of a gc queue to be named again, so nobody needs them.
+/// Shards that are confirmed as garbage but may still exist, because their disk is read-only or
+/// hung. They are never referenced again, so moves can skip them.
 #[derive(Debug, Default)]
 pub(crate) struct LetGo(Mutex<BTreeMap<DiskId, BTreeSet<ShardKey>>>);
 
@@ -55,33 +57,33 @@ impl LetGo {
         self.0.lock()
     }
 
-    /// To be called before they are deleted.
+    /// Call this before deleting the shards.
     fn note(&self, store: &Store, keys: &[ShardKey]) {
         let may_be_here = |key: &ShardKey| store.lookup_cached(*key) != Some(None);
         let here: Vec<ShardKey> = keys.iter().copied().filter(may_be_here).collect();
         self.disks().entry(store.disk_id()).or_default().extend(here);
     }
 
-    /// They are not here any more.
+    /// Removes shards that have been deleted.
     fn forget(&self, disk: DiskId, keys: impl IntoIterator<Item = ShardKey>) {
         if let Some(noted) = self.disks().get_mut(&disk) {
             keys.into_iter().for_each(|key| _ = noted.remove(&key));
         }
     }
 
-    /// The disk is not in this node any more.
+    /// Removes a disk that was detached from this node.
     pub(crate) fn forget_disk(&self, disk: DiskId) {
         self.disks().remove(&disk);
     }
 
-    /// Whether nobody needs a shard that is still on a disk.
+    /// Whether a shard is garbage that could not be deleted yet.
     pub(crate) fn has(&self, disk: DiskId, key: ShardKey) -> bool {
         self.disks().get(&disk).is_some_and(|noted| noted.contains(&key))
     }
 }
 
 impl DataNode {
-    /// Deletes those of the shards that the range lets go; all of a disk's share one group commit.
+    /// Deletes the shards that the range confirms as garbage, with one group commit per disk.
     pub(crate) async fn collect(
         &self,
         judge: &dyn GarbageJudge,
@@ -115,14 +117,14 @@ impl DataNode {
 
     async fn delete(&self, disk: DiskId, shards: &[&ShardName]) -> Vec<CollectOutcome> {
         let Some(store) = self.store(disk) else {
-            // of a disk that is out nothing is known to be gone
+            // A disk that is out of service may still have the shards.
             let is_out = self.why_out(disk).is_some();
             let outcome = if is_out { CollectOutcome::Failed } else { CollectOutcome::UnknownDisk };
             return vec![outcome; shards.len()];
         };
         let key = |shard: &&ShardName| ShardKey { extent: shard.extent, slot: shard.slot };
         let keys: Vec<ShardKey> = shards.iter().map(key).collect();
-        // before they are deleted: a copy that is on its way here sees it afterwards
+        // Noted before the deletion, so that a concurrent copy sees it when it finishes.
         self.incoming.deleted(&store, &keys);
         self.let_go.note(&store, &keys);
         let deleted = store.delete_many(&keys).await;

@@ -1,18 +1,20 @@
-//! Copying a slot that moves to a disk of this node (`docs/adr/0012-how-a-slot-moves.md`).
+//! Copies a slot that is moving to a disk of this node. See `docs/internals/data.md`.
 //!
-//! What is copied is decided by the committed map alone: a group that has a slot moving to a disk of this node is this
-//! node's work, whoever ran before, and however often it starts anew. A round:
-//! 1. the home of the slot, unless it is lost, and at least m of the group's other disks acknowledge the epoch of the
-//!    move and list what they have: no write under an older epoch can add anything from then on;
-//! 2. what is left here of the slot from before it had moved away, and is not at its home, is dropped (`leave.rs`), unless the
-//!    home is lost, or something is spared;
-//! 3. every extent that any of them lists is brought here: the shard itself from the home, or computed from k others;
-//! 4. what is here is listed again and compared, and only then the root is asked to switch.
+//! The *home* is the disk currently assigned to the slot, and the *target* is the disk that it
+//! moves to. The committed map alone determines the work, so a move can restart at any point. One
+//! round has four steps:
 //!
-//! A shard that garbage collection deletes here meanwhile is noted, and is not left behind by a copy that was on its way.
-//! An extent of which too few shards are left for certain can be brought by nobody, and stops nothing. Where the slot's home is
-//! lost, those are asked for it first that had the slot before. Where this disk takes nothing more, the slot goes elsewhere
-//! (`hand_on.rs`).
+//! 1. The home, unless it is lost, and at least m other disks of the group acknowledge the move's
+//!    epoch and list their shards. No write under an older epoch can add to those lists.
+//! 2. If the target held the slot before, its old shards that the home lacks are deleted
+//!    (`leave.rs`), unless the home is lost or a recovery hold is in place.
+//! 3. Each listed extent is copied from the home, or reconstructed from k other shards.
+//! 4. The target is listed again and compared. Only then is the root asked to switch the slot.
+//!
+//! Deletions by the garbage collector are recorded during the move, so that a copy in flight does
+//! not revive a shard. An extent that definitely has too few shards is skipped; if the home is
+//! lost, earlier holders of the slot are searched for it first. If the target stops accepting
+//! writes, the move is redirected (`hand_on.rs`).
 
 use crate::DataNode;
 use crate::copy_window::{Allowance, DISKS_PER_NODE, READ_AHEAD_BYTES, Window};
@@ -51,22 +53,22 @@ use std::time::Duration;
 const COPIES_AT_ONCE: usize = 4;
 /// The size of one read request: what a data node verifies before it answers.
 const BAND_BYTES: u64 = 256 << 10;
-/// What has a checksum of its own: no less of a shard is damaged.
+/// The unit of checksums, and so the smallest part of a shard that can be damaged.
 pub(crate) const BLOCK_BYTES: u64 = ashlar_types::BLOCK_BYTES as u64;
-/// Lists that are asked for at once of what disks have left of a slot that nobody can compute any more.
+/// Concurrent listings in the search for shards that cannot be reconstructed.
 const LISTS_AT_ONCE: usize = 32;
-/// Between two attempts at a move. It doubles up to [`AGAIN_AFTER_MAX`].
+/// The initial delay between attempts at a move. It doubles up to [`AGAIN_AFTER_MAX`].
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 const AGAIN_AFTER_MAX: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Where the shards of a moving slot come from, and who judges that it has moved.
+/// The cluster operations that a move needs: access to other disks, and requests to the root.
 #[async_trait]
 pub trait MoveSource: Send + Sync + 'static {
-    /// A page of a disk's list.
+    /// Lists one page of a slot on a disk.
     async fn list_shards(&self, ask: ListShards) -> Result<ShardsListed, String>;
 
-    /// The bytes of a shard at these offsets, from one disk.
+    /// Reads a byte range of a shard from one disk.
     async fn shard_bytes(
         &self,
         disk: DiskId,
@@ -75,17 +77,17 @@ pub trait MoveSource: Send + Sync + 'static {
         span: Range<u64>,
     ) -> Result<Bytes, ShardError>;
 
-    /// The same bytes, computed from others.
+    /// Reconstructs a byte range of a shard from the other shards of its extent.
     async fn column(&self, column: Column, span: Range<u64>) -> Result<Bytes, ColumnFailure>;
 
-    /// Tells the root that all of it is here.
+    /// Asks the root to assign the slot to the target, which now has all its shards.
     async fn switch(&self, step: SlotMove) -> Result<(), Failure>;
 
-    /// Where the slot can go instead of the disk to which it moves, if it takes so many bytes. The error says why nowhere.
+    /// Chooses another target for a slot of `slot_bytes`. The error explains why there is none.
     async fn elsewhere(&self, step: SlotMove, slot_bytes: u64) -> Result<DiskId, String>;
 
-    /// Stores a shard on a disk, whether or not that is a place of its slot. Clients of that disk go first, unless it
-    /// `is_urgent`.
+    /// Stores a shard on a disk, even one that is not assigned to its slot. The transfer yields to
+    /// that disk's clients unless `is_urgent` is set.
     async fn hand_shard(
         &self,
         path: ShardPath,
@@ -95,11 +97,12 @@ pub trait MoveSource: Send + Sync + 'static {
         content: BoxStream<'_, io::Result<Bytes>>,
     ) -> Result<(), ShardError>;
 
-    /// Tells the root that the slot goes elsewhere from now on, as this start of the node says. After an error it surely
-    /// does not, unless that says that the group has changed: it may have been this that has changed it.
+    /// Asks the root to redirect the move, on behalf of this incarnation of the node. An error
+    /// means that the move was not redirected, except for a stale group: this request may itself
+    /// have changed the group.
     async fn turn(&self, step: SlotMove, incarnation: u64) -> Result<(), Failure>;
 
-    /// Whether a recovery hold keeps the old copies of moved shards. The error says why it is not known.
+    /// Whether a recovery hold keeps the old copies of moved shards.
     async fn spares(&self) -> Result<bool, String>;
 
     /// Asks a disk where its shards are stored. Without an answer, they are copied in extent order.
@@ -185,12 +188,12 @@ impl MoveSource for Client {
     }
 }
 
-/// Why a slot has not moved yet.
+/// Why a round of a move failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CopyError {
     #[error(transparent)]
     NotListed(#[from] NotListed),
-    /// `is_refused`: this disk takes nothing more.
+    /// `is_refused` means that the target accepts no more writes.
     #[error("{left} shards could not be copied: {why}")]
     NotCopied { left: usize, why: String, is_refused: bool },
     #[error("{0} copied shards are missing from the target disk")]
@@ -208,7 +211,7 @@ pub(crate) enum CopyError {
 }
 
 impl CopyError {
-    /// Whether the reason is this disk, which takes nothing more.
+    /// Whether the target disk is the cause.
     fn is_refusal(&self) -> bool {
         matches!(
             self,
@@ -220,48 +223,48 @@ impl CopyError {
     }
 }
 
-/// What a round came to.
+/// The outcome of a round that did not fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Round {
-    /// The root has taken it.
+    /// The root has assigned the slot to the target.
     Switched,
-    /// The map is not the one in which it was to be done, or the disk is not here.
+    /// The group's epoch has changed, or the target is no longer served.
     Overtaken,
 }
 
-/// How far a move to a disk of this node is.
+/// The progress of a move to a disk of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IncomingMove {
     /// The move.
     pub step: SlotMove,
-    /// Bytes that are to be here in the end; 0: not known yet.
+    /// The total size of the slot, or 0 if it is not known yet.
     pub bytes: u64,
-    /// Bytes that are here.
+    /// The bytes that the target already has.
     pub done_bytes: u64,
 }
 
-/// The moves to this node's disks that are under way.
+/// The running moves to this node's disks.
 #[derive(Debug, Default)]
 pub(crate) struct IncomingMoves {
     moves: Mutex<BTreeMap<SlotMove, Arc<Incoming>>>,
-    /// What has been copied to each disk since the start.
+    /// The bytes copied to each disk since the process started.
     copied_bytes: Mutex<BTreeMap<DiskId, u64>>,
-    /// How fast each work goes that moves slots here.
+    /// The copy rate for each cause of moves.
     meters: Mutex<BTreeMap<Cause, Meter>>,
-    /// How often slots did not stay here.
+    /// The backoff state of redirects.
     pub(crate) tries: Tries,
 }
 
 #[derive(Debug, Default)]
 struct Incoming {
-    /// What garbage collection has deleted on this disk: what has been since the lists of this round were begun, and of
-    /// what was before that, whatever a list still names.
+    /// The extents that garbage collection deleted on the target: all since this round's listing
+    /// began, and earlier ones that are still listed.
     deleted: Mutex<BTreeSet<ExtentId>>,
     /// The extents that a rebuild cannot reconstruct without a failed disk, and whether each is known to be unreferenced.
     blockers: Mutex<BTreeMap<ExtentId, bool>>,
     bytes: AtomicU64,
     done_bytes: AtomicU64,
-    /// Why the last round did not end.
+    /// Why the last round failed.
     delayed: Mutex<Option<String>>,
     wait: Mutex<Wait>,
 }
@@ -281,7 +284,7 @@ impl IncomingMoves {
         self.meters.lock()
     }
 
-    /// How fast each work goes that has moved something here lately.
+    /// The bytes per second for each cause with recent activity.
     pub(crate) fn rates(&self, now: Monotonic) -> BTreeMap<Cause, u64> {
         let mut meters = self.meters();
         let rates: BTreeMap<Cause, u64> =
@@ -290,7 +293,7 @@ impl IncomingMoves {
         rates
     }
 
-    /// Why moves are held up that are under way.
+    /// The delayed moves, with the reason for each.
     pub(crate) fn delays(&self) -> Vec<(SlotMove, String)> {
         let delayed = |(step, incoming): (&SlotMove, &Arc<Incoming>)| {
             let why = incoming.delayed.lock().clone();
@@ -305,12 +308,12 @@ impl IncomingMoves {
         }
     }
 
-    /// A round has failed. Whether people are to be told that the slot has to wait.
+    /// Records a failed round. Returns whether the delay should be logged now.
     pub(crate) fn note_failed(&self, step: SlotMove, now: Monotonic) -> bool {
         self.moves().get(&step).is_some_and(|incoming| incoming.wait().goes_on(now))
     }
 
-    /// The groups of which a slot moves to a disk, and has waited for long.
+    /// The groups whose move to `disk` has long been blocked.
     pub(crate) fn waiting(&self, disk: DiskId) -> Vec<PgId> {
         let has_waited = |(step, incoming): &(&SlotMove, &Arc<Incoming>)| {
             step.to == disk && incoming.wait().is_long()
@@ -318,13 +321,13 @@ impl IncomingMoves {
         self.moves().iter().filter(has_waited).map(|(step, _)| step.group).collect()
     }
 
-    /// What has been copied to a disk since the start.
+    /// The bytes copied to a disk since the process started.
     pub(crate) fn copied_bytes(&self, disk: DiskId) -> u64 {
         let copied = self.copied_bytes.lock();
         copied.get(&disk).copied().unwrap_or(0)
     }
 
-    /// What a slot takes that moves here; 0: not known yet.
+    /// The size of an incoming slot, or 0 if it is not known yet.
     pub(crate) fn bytes_of(&self, step: SlotMove) -> u64 {
         self.moves().get(&step).map_or(0, |incoming| incoming.bytes.load(Ordering::Relaxed))
     }
@@ -347,8 +350,9 @@ impl IncomingMoves {
         self.moves().remove(&step);
     }
 
-    /// To be called before the shards are deleted. A deletion does not say of which group its extent is: that is known
-    /// of shards whose index entry is in memory; any other is noted by every move of its slot.
+    /// Records deletions in the affected moves. Call this before deleting the shards. A deletion
+    /// does not include its group, so unless the index entry is in memory, every move of that slot
+    /// number to this disk records it.
     pub(crate) fn deleted(&self, store: &Store, keys: &[ShardKey]) {
         for (step, incoming) in &*self.moves() {
             if step.to != store.disk_id() {
@@ -362,7 +366,7 @@ impl IncomingMoves {
         }
     }
 
-    /// How many deletions a move has in mind.
+    /// The number of deletions that a move has recorded.
     #[cfg(test)]
     pub(crate) fn noted(&self, step: SlotMove) -> usize {
         self.moves()[&step].deleted().len()
@@ -378,7 +382,7 @@ impl Incoming {
         self.wait.lock()
     }
 
-    /// Whether the slot can move without this extent, and nothing is lost.
+    /// Whether the extent is garbage, so that the move loses nothing without it.
     fn is_unneeded(&self, extent: ExtentId) -> bool {
         self.is_deleted(extent) || self.blockers.lock().get(&extent) == Some(&true)
     }
@@ -387,28 +391,29 @@ impl Incoming {
         self.deleted().contains(&extent)
     }
 
-    /// Forgets the deletions of what no list of this round names, so that a move that is stuck does not gather them. No
-    /// later list names it either: the collector asks the target last. Where a home did not answer it, it comes again.
+    /// Forgets deletions of extents that this round did not list, so that a stuck move does not
+    /// accumulate them. No later round lists them either: the collector contacts the target last,
+    /// and retries if an assigned disk did not respond.
     fn forget_deleted(&self, is_named: impl Fn(&ExtentId) -> bool) {
         self.deleted().retain(is_named);
     }
 }
 
-/// What a move looks like from its target.
+/// The state of one round of a move, on the target's node.
 struct Moving<'a> {
     step: SlotMove,
     group: PlacementGroup,
-    /// The home that it leaves; `None`: it is lost.
+    /// The slot's assigned disk, or `None` if that is lost.
     home: Option<DiskId>,
-    /// Whose shards are read there.
+    /// The slot whose shards are read from `home`.
     home_slot: Slot,
     /// The disks of the other slots that are not lost.
     others: Vec<(Slot, DiskId)>,
     store: Store,
-    /// The disk has said that it takes nothing more.
+    /// The target has refused a write.
     is_refused: AtomicBool,
-    /// The home lists its shards, and has not answered who read one: a disk that hangs does so. Each read of it would be
-    /// waited for.
+    /// The home listed its shards but then failed a read inconclusively, as a hung disk does. Later
+    /// reads try reconstruction first, to avoid waiting for it each time.
     is_home_silent: AtomicBool,
     /// The home is dead, and the nodes of all other disks respond.
     may_skip_unreferenced: bool,
@@ -426,18 +431,19 @@ fn is_replacement(map: &ClusterMap, step: SlotMove) -> bool {
         .is_some_and(|(home, to)| home.state != DiskState::Healthy && home.node == to.node)
 }
 
-/// How bringing a shard here ended.
+/// The outcome of copying one shard.
 enum Brought {
     Here,
-    /// It is certain that nobody can bring it.
+    /// The shard was deleted, or definitely cannot be read or reconstructed.
     Lost,
     Failed(String),
-    /// The disk takes nothing more, so that nothing was read for it.
+    /// Not attempted, because the move is paused or the target refuses writes.
     Untried,
 }
 
 impl DataNode {
-    /// Copies what moves to this node's disks, from when the node is admitted until this is dropped.
+    /// Runs all moves to this node's disks, starting once the node is admitted. Runs until it is
+    /// dropped.
     pub async fn take_in(&self, source: &dyn MoveSource) {
         self.admitted().await;
         let mut running = FuturesUnordered::new();
@@ -453,13 +459,13 @@ impl DataNode {
                 biased;
                 Some(ended) = running.next() => { known.remove(&ended); }
                 () = self.map_changed(map.epoch) => {}
-                // a disk that was out may be back under the same map
+                // A disk may return to service without a change of the map.
                 () = self.host.clock.sleep(LOOK_EVERY) => {}
             }
         }
     }
 
-    /// How far the moves to this node's disks are.
+    /// The progress of the moves to this node's disks.
     pub fn incoming_moves(&self) -> Vec<IncomingMove> {
         let moves = self.incoming.moves();
         let figure = |(step, incoming): (&SlotMove, &Arc<Incoming>)| IncomingMove {
@@ -491,7 +497,7 @@ impl DataNode {
         }
     }
 
-    /// What is copied here now: what is paused is not.
+    /// The moves to this node's disks that are not paused.
     pub(crate) fn moves_to_here(&self, map: &ClusterMap) -> Vec<SlotMove> {
         let step = |group: &PlacementGroup| {
             let (slot, to) = group.moving?;
@@ -511,24 +517,24 @@ impl DataNode {
         map.is_move_held(group, slot, &|kind, margin| self.is_paused(kind, margin))
     }
 
-    /// Until it has moved, is paused, or the group has changed otherwise. Whoever goes on with it lists anew, as after a
-    /// restart, so that nothing has to be kept meanwhile.
+    /// Retries a move until it completes or is paused, or its group changes. A resumed move lists
+    /// the shards again, so no state has to be kept.
     async fn take_in_slot(&self, step: SlotMove, source: &dyn MoveSource) -> SlotMove {
-        // before anything is listed: a deletion that is not in a list any more is noted, or was before
+        // Before any listing, so that every deletion is either recorded or reflected in the lists.
         self.incoming.begin(step);
         let (mut pause, mut refusals) = (AGAIN_AFTER, Refusals::default());
         while self.moves_to_here(&self.map()).contains(&step) {
             let taken = self.incoming.copied_bytes(step.to);
             match self.try_to_copy(step, source).await {
-                // the map or the disks are not as they were
+                // The map or the set of disks has changed.
                 Ok(Round::Overtaken) => {}
                 Ok(Round::Switched) => {
                     metrics::counter!("ashlar_moves_done_total").increment(1);
                     tracing::info!(group = %step.group, slot = step.slot.0, disk = %step.to, "slot move completed");
-                    // the next map says so
+                    // Wait for the map that shows the switch.
                     self.until_epoch(step.group, step.epoch.next()).await;
                 }
-                // paused, or overtaken
+                // Paused or superseded.
                 Err(_) if !self.moves_to_here(&self.map()).contains(&step) => {}
                 Err(error) => {
                     self.tell_delay(step, &error);
@@ -575,7 +581,7 @@ impl DataNode {
         }
     }
 
-    /// One round, if the disk answers as long as it takes.
+    /// Runs one round, and abandons it if the target hangs.
     async fn try_to_copy(
         &self,
         step: SlotMove,
@@ -587,14 +593,14 @@ impl DataNode {
         self.while_it_answers(&store, copying).await.unwrap_or(Err(CopyError::Silent))
     }
 
-    /// One round.
+    /// Runs one round: list, copy, recount and switch.
     pub(crate) async fn copy_once(
         &self,
         step: SlotMove,
         source: &dyn MoveSource,
     ) -> Result<Round, CopyError> {
-        // where the slot had left this disk before, the last of it may just be dropped: not while this looks at what is
-        // here, and not afterwards by whoever does not know that it comes back
+        // If the slot left this disk earlier, its old shards may be being deleted. Passing the gate
+        // waits for that, and stops any later deletion based on an older map.
         let at = SlotPlace { disk: step.to, group: step.group, slot: step.slot };
         self.gate.enter(at, step.epoch).await.accept();
         let map = self.map();
@@ -636,7 +642,8 @@ impl DataNode {
         moving.recount(&wanted, &here, &lost)?;
         source.switch(step).await?;
         self.incoming.tries.forget(step.to);
-        // not earlier: what a round that has to be done again passed over may be a write that is under way
+        // Reported only after the switch. In a round that is repeated, a skipped extent may have
+        // been a write in progress.
         moving.tell_losses(&lost, &here);
         Ok(Round::Switched)
     }
@@ -680,12 +687,15 @@ impl DataNode {
         slots.zip(join_all(lists).await).collect()
     }
 
-    /// Of what nobody can compute any more, a disk that had the slot before may still have its shard. It drops that when the slot
-    /// has arrived, as if all of it had (`leave.rs`): so it comes here first. Who does not say what he has is not waited for: what
-    /// can still be read of the group waits to be made whole. Where others are left, nothing is brought that none of them names:
-    /// mostly it was deleted.
+    /// Searches all disks for shards that could not be reconstructed.
     ///
-    /// How many others are left says nothing of this: a slot that has arrived without what it had counts like any other.
+    /// An earlier holder of the slot may still have them, and deletes them once the move completes
+    /// (`leave.rs`), so they are copied first. Disks that fail to list are skipped, because the
+    /// readable part of the group is waiting for its redundancy. While other disks of the group
+    /// survive, an extent that none of them lists is not copied: it has usually been deleted.
+    ///
+    /// The number of surviving disks does not show whether the search is needed, because a slot
+    /// that was rebuilt incompletely counts like any other.
     async fn bring_left_behind(
         &self,
         map: &ClusterMap,
@@ -695,7 +705,8 @@ impl DataNode {
         let (SlotMove { slot, to, .. }, profile) = (moving.step, moving.group.profile);
         let is_other = |disk: &DiskId| *disk != to && map.is_read(*disk);
         let others: Vec<DiskId> = map.disks.keys().copied().filter(is_other).collect();
-        // copies are all alike, and where the first slot arrives without any, nobody names them to the next one
+        // Replicas are identical, so any slot will do. If the first rebuilt slot lacked one, no
+        // list would show it to the next rebuild.
         let slots = profile.slots().filter(|of| *of == slot || profile.data == 1);
         let places: Vec<(Slot, DiskId)> =
             slots.flat_map(|of| others.iter().map(move |disk| (of, *disk))).collect();
@@ -717,7 +728,8 @@ impl DataNode {
         Ok(())
     }
 
-    /// Brings what is not here yet; gives what nobody can bring.
+    /// Copies the wanted shards that the target lacks. Returns the extents that are lost or
+    /// deleted.
     async fn bring(
         &self,
         moving: &Moving<'_>,
@@ -779,7 +791,7 @@ impl DataNode {
         Allowance { shards: self.copies_at_once(priority), may_grow, parts }
     }
 
-    /// Small shards never come to a limit in bytes: so fewer of them are copied at once while clients go first.
+    /// Small shards never reach the byte rate limit, so the throttle also reduces concurrency.
     pub(crate) fn copies_at_once(&self, priority: Priority) -> usize {
         match priority {
             Priority::Urgent | Priority::Critical => COPIES_AT_ONCE,
@@ -807,7 +819,7 @@ impl DataNode {
             key: ShardKey { extent, slot: moving.step.slot },
             profile: wanted.shard.profile,
             pg: moving.step.group,
-            // a disk that gives up a slot drops nothing that came under a later epoch than it knows
+            // The new epoch protects the copy from a cleanup that is based on an older map.
             pg_epoch: moving.step.epoch,
             bucket: wanted.shard.bucket,
             length: wanted.shard.length,
@@ -830,7 +842,7 @@ impl DataNode {
             }
         };
         if moving.incoming.is_deleted(extent) {
-            // the range has let it go while the copy was on its way: so it was not here to be deleted
+            // Collected during the copy, so the deletion may have missed this shard.
             if let Err(error) = moving.store.delete(meta.key).await {
                 return Brought::Failed(format!("{extent}: {error}"));
             }
@@ -840,13 +852,13 @@ impl DataNode {
     }
 }
 
-/// All pages of one disk's list.
+/// Lists a slot of the moving group on one disk.
 async fn list(moving: &Moving<'_>, slot: Slot, disk: DiskId) -> Listing {
     let SlotMove { group, epoch, .. } = moving.step;
     list_slot(moving.source, SlotPlace { disk, group, slot }, epoch).await
 }
 
-/// The same for any slot, once its disk has acknowledged `epoch`.
+/// Lists all pages of a slot, once its disk has acknowledged `epoch`.
 pub(crate) async fn list_slot(source: &dyn MoveSource, at: SlotPlace, epoch: Epoch) -> Listing {
     let SlotPlace { disk, group, slot } = at;
     let (mut shards, mut after) = (Vec::new(), None);
@@ -870,10 +882,10 @@ pub(crate) async fn list_slot(source: &dyn MoveSource, at: SlotPlace, epoch: Epo
     }
 }
 
-/// Why a shard is not here.
+/// Why a shard was not copied.
 #[derive(Debug, thiserror::Error)]
 enum BringError {
-    /// `is_certain`: nobody has it, and too few others are left.
+    /// `is_certain` means that no disk has the shard and too few others remain to reconstruct it.
     #[error("{why}")]
     Gone { is_certain: bool, why: String },
     #[error("{0}")]
@@ -883,13 +895,13 @@ enum BringError {
 }
 
 impl BringError {
-    /// Whether the disk will take none of the others either.
+    /// Whether the target will refuse the other shards too.
     fn is_refusal(&self) -> bool {
         matches!(self, Self::Store(StoreError::Full | StoreError::NotWritable | StoreError::Closed))
     }
 }
 
-/// The shards that a disk has of a slot, also those that are damaged. Blocks.
+/// All shards of a slot on a disk, including damaged ones. Blocks.
 pub(crate) fn shards_of(
     store: &Store,
     group: PgId,
@@ -907,7 +919,7 @@ pub(crate) fn shards_of(
     }
 }
 
-/// The good ones. What is known to be damaged is not one: putting it again replaces it.
+/// As [`shards_of`], without the shards known to be damaged, which are copied again.
 fn good_shards(
     store: &Store,
     group: PgId,
@@ -957,14 +969,15 @@ impl Moving<'_> {
         degraded.iter().all(|extent| wanted.contains_key(extent)).then_some(wanted)
     }
 
-    /// What this disk has of the slot.
+    /// The undamaged shards of the slot on the target.
     async fn here(&self, host: &Host) -> Result<BTreeMap<ExtentId, ListedShard>, CopyError> {
         let (store, group, slot) = (self.store.clone(), self.step.group, self.step.slot);
         let listed = host.tasks.run_at_disk(move || good_shards(&store, group, slot)).await;
         listed.map_err(CopyError::Index)
     }
 
-    /// The same, from a disk that had the slot before its home did, or another one whose shards are copies of these.
+    /// This move with another source: an earlier holder of the slot, or a disk with identical
+    /// replicas.
     fn with_home(&self, home_slot: Slot, home: DiskId) -> Self {
         Self {
             step: self.step,
@@ -995,7 +1008,7 @@ impl Moving<'_> {
         Priority::of(&self.node.map(), &self.group)
     }
 
-    /// "Done" is said only after what is here was counted again.
+    /// Checks a fresh listing of the target against the wanted shards, before the switch.
     fn recount(
         &self,
         wanted: &BTreeMap<ExtentId, Wanted>,
@@ -1009,7 +1022,7 @@ impl Moving<'_> {
         }
     }
 
-    /// Tells people what the slot has moved without.
+    /// Logs the shards that the slot has moved without.
     fn tell_losses(&self, lost: &BTreeSet<ExtentId>, here: &BTreeMap<ExtentId, ListedShard>) {
         for extent in losses(lost, here, |extent| self.incoming.is_unneeded(extent)) {
             metrics::counter!("ashlar_move_lost_shards_total").increment(1);
@@ -1045,8 +1058,8 @@ impl Moving<'_> {
         Ok(())
     }
 
-    /// A part of a shard. What is damaged on several disks may be so in different blocks: then each block can be had, and not all
-    /// at once.
+    /// Fetches part of a shard. If that fails definitely, retries block by block, because different
+    /// disks may be damaged in different blocks.
     async fn span(
         &self,
         meta: &ShardMeta,
@@ -1068,7 +1081,7 @@ impl Moving<'_> {
         Ok(bytes.freeze())
     }
 
-    /// From its home, or computed from others.
+    /// Reads a range from the home or reconstructs it, at the pace of the move.
     async fn span_at_once(
         &self,
         meta: &ShardMeta,

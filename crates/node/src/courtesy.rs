@@ -1,45 +1,50 @@
-//! Clients go first: how fast data may move to the disks of this node, by how long clients wait for them.
+//! The adaptive throttle, which sets the rate of moves to this node's disks from the latency of
+//! client requests.
 //!
-//! Without clients moves have all that the configuration allows. With clients they begin at an eighth of it: a second at full
-//! speed would be more than the slowest hundredth of a minute's requests. What requests take while nothing moves is learnt.
-//! When they take a quarter longer while something moves, the rate is halved; otherwise it is raised by 1/32 of the limit.
-//! It never falls below that eighth, so that a drain ends; what is seen there is as near to what it would be without moves as
-//! can be had, and is learnt too, slowly: so a load that has changed meanwhile slows nothing down for ever.
+//! Without clients, moves run at the configured limit. With clients they start at an eighth of it,
+//! because one second at full speed would already spoil a minute's 99th percentile. The throttle
+//! learns a baseline latency while nothing moves. If requests take a quarter longer during moves,
+//! the rate is halved; otherwise it rises by 1/32 of the limit.
+//!
+//! The rate never falls below an eighth, so that a drain finishes. Latency at that floor is the
+//! best available estimate of the baseline, and is learnt slowly, so a change in the workload does
+//! not throttle moves forever.
 //!
 //! Rebuilds are exempt: see `pace::Priority`.
 
 use parking_lot::Mutex;
 use std::time::Duration;
 
-/// Fewer requests say nothing of how long they take: the next look counts them too.
+/// The smallest useful sample. Fewer requests are carried over to the next one.
 const REQUESTS_MIN: u32 = 16;
-/// After so many looks that have not seen enough of them, there are no clients to speak of.
+/// After this many intervals without a sample, the node counts as having no clients.
 const QUIET_LOOKS: u32 = 3;
-/// The rate never falls below this part of the most.
+/// The minimum rate is the limit divided by this.
 const LEAST_PART: u64 = 8;
-/// By this part of the most it is raised at each look.
+/// Each increase adds the limit divided by this.
 const RAISED_PART: u64 = 32;
-/// So much of what is learnt comes from the last look.
+/// A sample has one part in this many of the baseline's moving average.
 const LEARNT_PART: u32 = 8;
-/// So much where it may be the moves that have made it longer.
+/// The same for a slow sample at the minimum rate, which moves may have caused.
 const DOUBTED_PART: u32 = 64;
-/// Requests may take longer by this part. The promise is a half, of the slowest hundredth: that has too few requests to go by,
-/// and what is seen is held up already.
+/// Latency may exceed the baseline by one part in this many. The goal is at most 50% more at the
+/// 99th percentile, but samples are too small to measure that, and they show a delay only after it
+/// has happened.
 const BORNE_PART: u32 = 4;
 
-/// What a request waits for.
+/// The kind of latency that is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Awaited {
-    /// The first piece of a shard.
+    /// The time until the first piece of a shard is read.
     Read,
-    /// That a shard is durable which has come.
+    /// The time from the last received byte until the shard is durable.
     Write,
 }
 
-/// How long each kind took on average, where enough were seen.
+/// The mean latency of each kind, if there were enough requests.
 pub(crate) type Waits = [Option<Duration>; 2];
 
-/// How long requests have taken since the last look.
+/// The count and total latency of requests since the last sample.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting(Mutex<[(u32, Duration); 2]>);
 
@@ -51,7 +56,7 @@ impl Waiting {
         *sum = sum.saturating_add(time);
     }
 
-    /// What was seen, which is forgotten.
+    /// Takes the mean of each kind that has enough requests, and resets it.
     pub(crate) fn look(&self) -> Waits {
         let mut seen = self.0.lock();
         let look = |seen: &mut (u32, Duration)| {
@@ -62,55 +67,56 @@ impl Waiting {
     }
 }
 
-/// Decides how fast data may move to each disk.
+/// Computes the rate limit of moves to each disk.
 #[derive(Debug)]
 pub(crate) struct Courtesy {
-    /// As the configuration says. 0: as fast as it goes, whatever clients say.
+    /// The configured limit. 0 means unlimited, and disables the throttle.
     most: u64,
     rate: u64,
-    /// How long requests take without moves.
+    /// The baseline latency without moves.
     usual: Waits,
-    /// Looks since the last one that has seen enough requests.
+    /// The intervals since the last sample.
     quiet_looks: u32,
-    /// At the last look.
+    /// Whether a move was active in the last interval.
     has_moved: bool,
 }
 
 impl Courtesy {
-    /// No client has come yet.
+    /// Starts at the full rate, as without clients.
     pub(crate) fn new(most: u64) -> Self {
         Self { most, rate: most, usual: [None; 2], quiet_looks: QUIET_LOOKS, has_moved: false }
     }
 
-    /// Bytes in a second.
+    /// The current limit in bytes per second.
     pub(crate) fn rate(&self) -> u64 {
         self.rate
     }
 
-    /// Whether clients keep it below what the configuration allows.
+    /// Whether client load keeps the rate below the configured limit.
     pub(crate) fn yields(&self) -> bool {
         self.rate < self.most
     }
 
-    /// Thousandths of what the configuration allows. `None` if there are no clients or no limit.
+    /// The rate in thousandths of the configured limit. `None` if there are no clients or no limit.
     pub(crate) fn per_mille(&self) -> Option<u32> {
         let has_clients = self.most > 0 && self.quiet_looks < QUIET_LOOKS;
         has_clients.then(|| u32::try_from(self.part_of(1000)).unwrap_or(1000))
     }
 
-    /// The part of something that moves may have; at least one.
+    /// Scales `all` by the ratio of the rate to the limit. The result is at least 1.
     pub(crate) fn part_of(&self, all: usize) -> usize {
         let part = (all as u128 * u128::from(self.rate)).checked_div(u128::from(self.most));
         part.and_then(|part| usize::try_from(part).ok()).unwrap_or(all).max(1)
     }
 
-    /// For what is repaired or gets another code. Nothing tells that from clients, so that it would never rise from where moves
-    /// begin: it yields only together with them.
+    /// The rate for repair and re-encoding. Their requests look like client traffic and would keep
+    /// the rate at its floor, so they are throttled only while moves are active.
     pub(crate) fn repair_rate(&self) -> u64 {
         if self.has_moved { self.rate } else { self.most }
     }
 
-    /// Judges what was seen since the last look. `has_moved`: this node has done something for a move meanwhile.
+    /// Adjusts the rate after an interval. `has_moved` tells whether this node did any work for a
+    /// move in it.
     pub(crate) fn judge(&mut self, seen: Waits, has_moved: bool) {
         let (are_known, are_seen) = (self.usual != [None; 2], seen != [None; 2]);
         self.has_moved = has_moved;
@@ -133,7 +139,7 @@ impl Courtesy {
         self.most.div_ceil(LEAST_PART)
     }
 
-    /// Whether some took longer than is borne.
+    /// Updates the baseline, and returns whether any latency exceeded its tolerance.
     fn learn(&mut self, seen: Waits) -> bool {
         let (is_least, mut are_slow) = (self.rate <= self.least(), false);
         for (usual, seen) in self.usual.iter_mut().zip(seen) {
@@ -161,7 +167,7 @@ mod tests {
         [Some(Duration::from_millis(millis)), None]
     }
 
-    /// One whose clients have waited ten milliseconds without moves, and no longer since these go as fast as they may.
+    /// A throttle at the full rate, with a baseline of ten milliseconds.
     fn used_to_ten() -> Courtesy {
         let mut courtesy = Courtesy::new(MOST);
         (0..60).for_each(|_| courtesy.judge(reads(10), false));
@@ -230,7 +236,7 @@ mod tests {
         }
     }
 
-    /// Larger requests, more clients, another disk: what was usual once is no measure for ever.
+    /// The baseline must adapt to larger requests, more clients or another disk.
     #[test]
     fn a_load_that_has_changed_while_data_moves_becomes_usual() {
         let mut courtesy = used_to_ten();

@@ -1,19 +1,20 @@
-//! Until which epoch a disk of this node was the home of a slot that has left it.
+//! Remembers the epoch at which each slot left a disk of this node.
 //!
-//! Whatever it has from before that is surplus, by the committed map alone: another disk has become the home, and had all
-//! of it then. As long as the slot is away, `leave.rs` knows this from the map. Once the slot is on its way back, the map
-//! does not say any more what is from before it left, and what belongs to its return: so it is remembered here.
+//! Shards from before that epoch are surplus, because the committed map shows that another disk
+//! took over the complete slot. While the slot is assigned elsewhere, `leave.rs` derives this from
+//! the map. Once the slot is moving back, the map no longer separates old shards from new ones, so
+//! the epoch is kept here.
 //!
-//! The home of a slot acknowledges the epoch under which it leaves before it can have left (`lists.rs`). So the last map
-//! in which this node knew itself as the home says how new the newest is that it has from then, however many maps it has
-//! missed since.
+//! A disk acknowledges the epoch of a move before its slot can leave (`lists.rs`). The last map
+//! that assigned the slot here therefore bounds the epochs of the old shards, however many maps the
+//! node has missed since.
 
 use crate::gate::SlotPlace;
 use ashlar_types::{ClusterMap, DiskId, Epoch, NodeId, PlacementGroup};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 
-/// The slots that have left this node's disks since its start, and have not come back.
+/// The slots that have left this node's disks and not returned. Not persisted.
 #[derive(Debug, Default)]
 pub(crate) struct Departures(Mutex<BTreeMap<SlotPlace, Epoch>>);
 
@@ -22,14 +23,14 @@ impl Departures {
         self.0.lock()
     }
 
-    /// What of the slot is older than this epoch is from before it left.
+    /// Records that the slot's shards with an epoch below `epoch` predate its departure.
     pub(crate) fn note(&self, at: SlotPlace, epoch: Epoch) {
         let mut slots = self.slots();
         let known = slots.entry(at).or_default();
         *known = epoch.max(*known);
     }
 
-    /// Notes what leaves a disk of this node from one map to the next that it has.
+    /// Records the slots that left this node's disks between two maps.
     pub(crate) fn compare(&self, node: NodeId, old: &ClusterMap, new: &ClusterMap) {
         let is_here = |disk: DiskId| old.disks.get(&disk).is_some_and(|disk| disk.node == node);
         for (id, known) in &old.groups {
@@ -42,24 +43,24 @@ impl Departures {
         }
     }
 
-    /// What of a slot is older than this is from before it left this disk. `None`: nothing is known to be.
+    /// The epoch below which the slot's shards predate its departure, if it is known to have left.
     pub(crate) fn of(&self, at: SlotPlace) -> Option<Epoch> {
         self.slots().get(&at).copied()
     }
 
-    /// As after a start.
+    /// Simulates a restart.
     #[cfg(test)]
     pub(crate) fn forget_all(&self) {
         self.slots().clear();
     }
 
-    /// Nothing is left from then.
+    /// Call this once the old shards have been dealt with.
     pub(crate) fn forget(&self, at: SlotPlace) {
         self.slots().remove(&at);
     }
 }
 
-/// The places that were homes of a group and are not any more.
+/// The assignments of `known` that `now` no longer has.
 fn left(known: &PlacementGroup, now: &PlacementGroup) -> impl Iterator<Item = SlotPlace> {
     let (group, homes) = (known.id, known.homes.iter().zip(&now.homes));
     let changed = known.profile.slots().zip(homes).filter(|(_, (before, now))| before != now);

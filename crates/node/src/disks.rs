@@ -1,13 +1,14 @@
-//! The disks of a node: which it serves, which are out, and why. One bad disk keeps no other waiting.
+//! Tracks the state of each data directory: opening, serving or out of service.
 //!
-//! Every directory is opened by a task of its own. One that cannot be opened is out, with its reason; one that takes very
-//! long is waited for by nobody but its own shards. What a disk that is out has is *unknown*, never absent (D2): requests
-//! for it are refused as the disk's failure, and the cluster is not told that the disk is gone.
+//! Each directory is opened by its own task, so a slow or failed disk does not delay the others.
+//! The content of a disk that is out is *unknown*, never absent (D2): requests for it fail as disk
+//! errors, and the disk is not reported as gone.
 //!
-//! A disk is what its superblock says, wherever it is mounted. A directory that is known to have held a disk and holds
-//! none is not formatted: its file system is not mounted, and whatever was written there would lie under it. Two
-//! directories that hold one disk when the node starts are both out: one is a copy, and nothing here tells which. Later the
-//! one that is served stays.
+//! A disk is identified by its superblock, wherever it is mounted. An empty directory that is known
+//! to have held a disk is not formatted: its file system is probably unmounted, and mounting it
+//! would hide anything written there. If two directories hold the same disk at startup, both are
+//! out, because the copy cannot be told from the original. After startup, the one already in
+//! service stays.
 
 use crate::DataNodeError;
 use ashlar_host::Disk;
@@ -21,24 +22,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
-/// The disks that are served. A snapshot: disks come and go.
+/// A snapshot of the disks in service.
 pub type Stores = Arc<BTreeMap<DiskId, Store>>;
 
-/// How a disk is.
+/// The state of a disk on its node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DiskCondition {
     /// It is being opened.
     Opening,
-    /// Read and written.
+    /// Readable and writable.
     Serving,
-    /// Read and counted, and not to be written; why. One that only fails reads is written until the cluster calls it suspect too.
+    /// Still read and counted, but unfit for writes, with the reason. A disk that only fails reads
+    /// takes writes until the cluster marks it suspect too.
     Suspect(String),
-    /// Not served; why. What it has is unknown.
+    /// Out of service, with the reason. Its content is unknown.
     Out(String),
 }
 
 impl DiskCondition {
-    /// Its word in metrics and answers.
+    /// The label used in metrics and responses.
     pub fn word(&self) -> &'static str {
         match self {
             Self::Opening => "opening",
@@ -48,7 +50,7 @@ impl DiskCondition {
         }
     }
 
-    /// Why it is not served in full.
+    /// Why the disk is suspect or out.
     pub fn reason(&self) -> Option<&str> {
         match self {
             Self::Opening | Self::Serving => None,
@@ -57,19 +59,19 @@ impl DiskCondition {
     }
 }
 
-/// A directory, and how its disk is.
+/// A data directory and the state of its disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiskReport {
-    /// Where it is.
+    /// The directory.
     pub dir: PathBuf,
-    /// Which it is, as far as that is known.
+    /// The id of the disk, if known.
     pub disk: Option<DiskId>,
-    /// How it is.
+    /// Its state.
     pub condition: DiskCondition,
 }
 
-/// The disk of a node that a directory holds, while the node does not run; `None`: the directory would become a new one. A
-/// disk of another cluster or node is refused, as when the node starts. Blocks.
+/// The id of the disk in a directory of a stopped node, or `None` if it is not formatted. Fails for
+/// a disk of another cluster or node. Blocks.
 pub fn held_disk(
     files: &dyn Disk,
     dir: &Path,
@@ -79,14 +81,14 @@ pub fn held_disk(
     Store::held_in(files, dir, Owner { cluster, node })
 }
 
-/// What stands in a directory.
+/// The state of a directory.
 enum Place {
     Opening { known: Option<DiskId> },
     Open(Store),
     Out(Outage),
 }
 
-/// Why nothing is served from a directory.
+/// Why a directory is out of service.
 #[derive(Debug, Clone)]
 pub(crate) struct Outage {
     known: Option<DiskId>,
@@ -127,15 +129,15 @@ impl Place {
     }
 }
 
-/// All of them.
+/// The data directories of a node.
 #[derive(Default)]
 pub(crate) struct Disks {
     places: Mutex<BTreeMap<PathBuf, Place>>,
-    /// From now on what is served was there first.
+    /// Set after startup. From then on, a disk in service wins over a duplicate.
     is_started: AtomicBool,
-    /// What is open, for those who serve; changed with `places`, under its lock.
+    /// The open disks. Updated under the lock of `places`.
     served: watch::Sender<Stores>,
-    /// How they were when somebody last looked, or something changed.
+    /// The most recently published states.
     reports: watch::Sender<Vec<DiskReport>>,
 }
 
@@ -144,22 +146,22 @@ impl Disks {
         self.places.lock()
     }
 
-    /// What is served now.
+    /// The disks in service.
     pub(crate) fn served(&self) -> Stores {
         self.served.borrow().clone()
     }
 
-    /// Follows what is served.
+    /// Subscribes to the set of disks in service.
     pub(crate) fn follow_served(&self) -> watch::Receiver<Stores> {
         self.served.subscribe()
     }
 
-    /// Follows how the disks are.
+    /// Subscribes to the states of the disks.
     pub(crate) fn follow(&self) -> watch::Receiver<Vec<DiskReport>> {
         self.reports.subscribe()
     }
 
-    /// How the disks are now, by directory.
+    /// The current state of each directory.
     pub(crate) fn report(&self) -> Vec<DiskReport> {
         let report = |(dir, place): (&PathBuf, &Place)| DiskReport {
             dir: dir.clone(),
@@ -169,12 +171,12 @@ impl Disks {
         self.places().iter().map(report).collect()
     }
 
-    /// Whether a directory is served, or will be.
+    /// Whether a directory is open or being opened.
     pub(crate) fn is_used(&self, dir: &Path) -> bool {
         matches!(self.places().get(dir), Some(Place::Open(_) | Place::Opening { .. }))
     }
 
-    /// Why a disk that belongs here is not served; `None`: it is, or it does not belong here.
+    /// Why a disk is not in service. `None` if it is, or if this node does not know it.
     pub(crate) fn why_out(&self, disk: DiskId) -> Option<String> {
         let places = self.places();
         match places.get(&dir_of(&places, disk)?)? {
@@ -191,7 +193,7 @@ impl Disks {
         matches!(place, Some(Place::Opening { .. }))
     }
 
-    /// A directory is going to be opened. Gives why the disk is out that was known there.
+    /// Marks a directory as being opened. Returns its previous outage, if any.
     pub(crate) fn announce(
         &self,
         dir: &Path,
@@ -207,14 +209,14 @@ impl Disks {
         }
     }
 
-    /// A directory has been opened, or cannot be. What is given back is not served and has to be closed.
+    /// Records the result of opening a directory. Returns the stores that the caller must close.
     pub(crate) fn settle(&self, dir: &Path, opened: Result<Store, StoreError>) -> Vec<Store> {
         let mut places = self.places();
         let known = places.get(dir).and_then(Place::disk);
         let mut unwanted = Vec::new();
         let place = match opened {
             Ok(store) if !matches!(places.get(dir), Some(Place::Opening { .. })) => {
-                // nobody waits for it any more
+                // The directory was removed or taken out of service in the meantime.
                 return vec![store];
             }
             Ok(store) => match self.take_copies(&mut places, dir, &store, &mut unwanted) {
@@ -233,7 +235,7 @@ impl Disks {
         unwanted
     }
 
-    /// Takes a disk out of service, and says why; what was served is to be closed.
+    /// Takes a disk out of service. The caller must close the returned store.
     pub(crate) fn put_out(&self, disk: DiskId, why: &str) -> Option<Store> {
         let mut places = self.places();
         let dir = dir_of(&places, disk)?;
@@ -247,7 +249,7 @@ impl Disks {
         }
     }
 
-    /// Forgets a disk, which may go now; what was served is to be closed.
+    /// Removes a disk from the node. The caller must close the returned store.
     pub(crate) fn take(&self, disk: DiskId) -> Option<(PathBuf, Option<Store>)> {
         let mut places = self.places();
         let dir = dir_of(&places, disk)?;
@@ -259,7 +261,8 @@ impl Disks {
         }
     }
 
-    /// Takes back that a directory was announced, if it is out, and says why; `before` was known there.
+    /// Undoes [`Self::announce`] if the open failed, restoring `before`. Returns the reason for the
+    /// failure.
     pub(crate) fn take_back(&self, dir: &Path, before: Option<&Outage>) -> Option<String> {
         let mut places = self.places();
         if !matches!(places.get(dir), Some(Place::Out(_))) {
@@ -273,7 +276,7 @@ impl Disks {
         place.condition().reason().map(str::to_owned)
     }
 
-    /// Nothing is served any more; what was is to be closed.
+    /// Removes all disks. The caller must close the returned stores.
     pub(crate) fn take_all(&self) -> Vec<Store> {
         let mut places = self.places();
         let all = std::mem::take(&mut *places);
@@ -284,7 +287,7 @@ impl Disks {
         all.into_values().filter_map(open).collect()
     }
 
-    /// Looks how the disks are; tells who follows, if that has changed.
+    /// Publishes the states of the disks if they have changed.
     pub(crate) fn look(&self) {
         let now = self.report();
         self.reports.send_if_modified(|known| {
@@ -296,14 +299,14 @@ impl Disks {
         });
     }
 
-    /// The start has waited for its disks.
+    /// Marks the end of startup.
     pub(crate) fn start_ended(&self) {
         self.is_started.store(true, Ordering::Relaxed);
         self.look();
     }
 
-    /// Takes whatever holds the same disk out of service, at a start. Why the new one is out too; `None`: it is the only
-    /// one.
+    /// Returns why a new store is out, if another directory holds the same disk. During startup,
+    /// takes that directory out of service too.
     fn take_copies(
         &self,
         places: &mut BTreeMap<PathBuf, Place>,
@@ -352,7 +355,8 @@ impl Disks {
     }
 }
 
-/// Where a disk is. A directory that held it once comes last: it may be mounted elsewhere by now, and be served from there.
+/// The directory of a disk. An open one is preferred, because the disk may have moved from a
+/// directory that is now out.
 fn dir_of(places: &BTreeMap<PathBuf, Place>, disk: DiskId) -> Option<PathBuf> {
     let its = places.iter().filter(|(_, place)| place.disk() == Some(disk));
     let likeliest = its.min_by_key(|(_, place)| match place {

@@ -1,9 +1,10 @@
-//! Which writes are open in each slot of a group on each disk, and under which epoch they came: what lets a node
-//! acknowledge an epoch, and give up a slot, without a write in between (R12, D2).
+//! Tracks the open writes of each slot on each disk, by epoch. With this a node can acknowledge an
+//! epoch, or delete a slot, without racing a write (R12, D2).
 //!
-//! A write *enters* before its epoch is judged, and leaves when it is durable or has failed. So whoever has a newer map
-//! first and looks for open writes then, sees every write that was judged by the older one. What it names is believed
-//! only once it is *accepted*: of a write that is refused nothing is kept.
+//! A write *enters* the gate before its epoch is validated, and leaves when it is durable or has
+//! failed. A caller that installs a newer map and then checks for open writes therefore sees every
+//! write validated against the older map. A write's epoch is remembered only once it is *accepted*,
+//! so a refused write leaves no state.
 
 use ashlar_host::Clock;
 use ashlar_types::{DiskId, Epoch, PgId, Slot};
@@ -23,34 +24,35 @@ pub(crate) struct SlotPlace {
 
 #[derive(Debug, Default)]
 struct Writes {
-    /// How many are open, by epoch.
+    /// The number of open writes in each epoch.
     open: BTreeMap<Epoch, u32>,
-    /// The newest epoch under which one was accepted.
+    /// The newest epoch of an accepted write.
     newest: Epoch,
-    /// Writes under older epochs break off.
+    /// Writes under older epochs must abort.
     broken_below: Epoch,
-    /// Its shards are being dropped: writes wait.
+    /// New writes wait, because the slot is being deleted or redirected.
     closed: bool,
 }
 
 impl Writes {
-    /// Whether a slot of which nothing is known would be judged the same.
+    /// Whether this entry is equivalent to having none.
     fn says_nothing(&self) -> bool {
         self.open.is_empty() && self.newest == Epoch(0) && !self.closed
     }
 }
 
-/// The writes of a node.
+/// The open writes of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
     slots: Mutex<BTreeMap<SlotPlace, Writes>>,
-    /// A write has ended, or a slot is not closed any more.
+    /// Notified when a write ends or a slot reopens.
     changed: Notify,
-    /// Writes are to break off. Apart from the other, because every long write listens to it.
+    /// Notified when writes must abort. Separate from `changed`, because every long write waits on
+    /// it.
     broken: Notify,
 }
 
-/// A write that is open until this is dropped.
+/// A guard for an open write.
 #[derive(Debug)]
 pub(crate) struct OpenWrite {
     gate: Arc<Gate>,
@@ -58,7 +60,7 @@ pub(crate) struct OpenWrite {
     epoch: Epoch,
 }
 
-/// A slot that takes no writes until this is dropped.
+/// A guard that keeps writes out of a slot.
 #[derive(Debug)]
 pub(crate) struct Closed<'a> {
     gate: &'a Gate,
@@ -72,7 +74,8 @@ impl Gate {
         self.slots.lock()
     }
 
-    /// Begins a write under the epoch that its sender names; its epoch is to be judged after that.
+    /// Opens a write under the sender's epoch, waiting while the slot is closed. Validate the epoch
+    /// afterwards.
     pub(crate) async fn enter(self: &Arc<Self>, at: SlotPlace, epoch: Epoch) -> OpenWrite {
         let enter = || {
             let mut slots = self.slots();
@@ -86,8 +89,8 @@ impl Gate {
         OpenWrite { gate: self.clone(), at, epoch }
     }
 
-    /// Waits until no write under an older epoch is open. Those that do not end within `patience` are broken off. The
-    /// node must know this epoch already, so that none enters.
+    /// Waits until no write under an older epoch is open, and aborts those that outlast `patience`.
+    /// The node must already have this epoch, so that no such write is accepted later.
     pub(crate) async fn settle(
         &self,
         clock: &(dyn Clock + 'static),
@@ -107,8 +110,9 @@ impl Gate {
         self.slots().get(&at)?.open.keys().next().copied()
     }
 
-    /// Closes a slot whose group is known at `known`. `None`: a write is open, or one was accepted under a newer epoch, so
-    /// that the slot may be this disk's again.
+    /// Closes a slot, based on a map with the group at epoch `known`. Returns `None` if the slot is
+    /// already closed, a write is open, or one was accepted under a newer epoch, in which case the
+    /// slot may be back on this disk.
     pub(crate) fn close(&self, at: SlotPlace, known: Epoch) -> Option<Closed<'_>> {
         let mut slots = self.slots();
         let writes = slots.entry(at).or_default();
@@ -138,7 +142,7 @@ impl Gate {
     }
 }
 
-/// Waits until `done` says so; it is asked after each word of `changed`.
+/// Waits until `done` returns `true`, checking after each notification.
 async fn until(changed: &Notify, mut done: impl FnMut() -> bool) {
     loop {
         let changed = changed.notified();
@@ -152,7 +156,7 @@ async fn until(changed: &Notify, mut done: impl FnMut() -> bool) {
 }
 
 impl OpenWrite {
-    /// Its epoch was judged, and is good: whoever closes the slot is to know of it.
+    /// Records that the write's epoch is valid, which stops a close based on an older one.
     pub(crate) fn accept(&self) {
         let mut slots = self.gate.slots();
         if let Some(writes) = slots.get_mut(&self.at) {
@@ -160,7 +164,7 @@ impl OpenWrite {
         }
     }
 
-    /// Ends when the write is to break off.
+    /// Completes when the write must abort.
     pub(crate) async fn broken_off(&self) {
         let is_broken = || {
             let slots = self.gate.slots();
@@ -185,8 +189,8 @@ impl Drop for OpenWrite {
 }
 
 impl Closed<'_> {
-    /// Whether the slot stays closed for as long as the node runs if this is dropped now: whoever stops in the middle does
-    /// not know yet whether the slot is still this disk's.
+    /// Sets whether dropping this guard leaves the slot closed until the process ends. Used while a
+    /// cancellation would leave it unknown whether the slot still belongs to this disk.
     pub(crate) fn stay(&mut self, stays: bool) {
         self.stays = stays;
     }

@@ -1,14 +1,15 @@
-//! Sending a slot elsewhere when the disk to which it moves takes nothing more: a write has failed there, it does not answer, or
-//! it is full (`docs/adr/0012-how-a-slot-moves.md`).
+//! Redirects a move whose target disk is read-only, hung or full. See `docs/internals/data.md`.
 //!
-//! What came for the slot since it began to move is here, and at no home: nobody may just forget this disk (D4). So this
-//! node, which alone knows what it has, brings all of it to where the slot goes instead, and only then asks the root to
-//! send the slot there. As with a copy the map alone says whose work that is, and nothing is kept: whoever is started anew
-//! begins again. What was brought to a disk that does not get the slot is dropped there as what has moved away (`leave.rs`).
+//! Writes since the start of the move went to the target and not to the slot's assigned disk, so
+//! the target cannot simply be abandoned (D4). This node forwards all its shards of the slot to the
+//! new target, and only then asks the root to redirect the move. No state is persisted: after a
+//! restart the map shows the work again. Shards forwarded to a disk that does not get the slot are
+//! deleted there by `leave.rs`.
 //!
-//! From the last look at what is here until the root has judged, the slot takes no writes here. A later start of this node
-//! does not know of that: the root refuses the word of an earlier one, and until the root has taken the later one, that takes
-//! no writes for a slot that moves to it (`DataNode::may_have_handed_on`).
+//! The slot takes no writes here from the final listing until the root has decided. A restart loses
+//! that fence. The root therefore refuses requests from an earlier incarnation, and a new
+//! incarnation takes no writes for incoming slots until the root has registered it
+//! (`DataNode::may_have_handed_on`).
 
 use crate::DataNode;
 use crate::copy::{BLOCK_BYTES, MoveSource, shards_of};
@@ -27,33 +28,34 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// So long a disk takes nothing before a slot that moves to it goes elsewhere: one that hangs may answer again, and one
-/// that is full may get room.
+/// How long a target must refuse writes before a move is redirected. A hung disk may recover, and a
+/// full one may free space.
 const HAND_ON_AFTER: Duration = Duration::from_secs(30);
-/// Shards that are on their way at once.
+/// The shards that are forwarded concurrently.
 const HANDED_AT_ONCE: usize = 4;
-/// So much of a shard is read at once: what is verified before it is given out.
+/// The size of one verified read.
 const PIECE_BYTES: u64 = 256 << 10;
-/// How long it is tried to find a moment in which no write of the slot is open.
+/// How long to wait for a moment without open writes to the slot.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// So often slots are sent on from a disk without a pause: hardly more of them move there when it fails.
+/// The redirects from one disk before the backoff starts. Few more slots are moving to a disk when
+/// it fails.
 const TRIES_AT_ONCE: u32 = 4;
-/// Behind these the pause doubles so often, to most of a day.
+/// The number of times that the backoff doubles, to most of a day.
 const DOUBLED_MAX: u32 = 11;
 
-/// Since when a disk has refused what comes for a slot.
+/// The time since which the target of a move has refused writes.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals(Option<Monotonic>);
 
 impl Refusals {
-    /// The disk has refused something: whether it has for so long that the slot goes elsewhere.
+    /// Records a refusal, and returns whether the move should now be redirected.
     pub(crate) fn are_enough(&mut self, now: Monotonic) -> bool {
         now - *self.0.get_or_insert(now) >= HAND_ON_AFTER
     }
 
-    /// A round has failed for another reason. Only where the disk has taken something does that say that it takes writes: others
-    /// may not have answered, and it was not asked.
+    /// Records a round that failed for another reason. It resets the timer only if the target
+    /// stored some bytes, because the round may not have reached the target at all.
     pub(crate) fn note_taken(&mut self, bytes: u64) {
         if bytes > 0 {
             self.0 = None;
@@ -61,8 +63,8 @@ impl Refusals {
     }
 }
 
-/// How often slots were sent on from each disk since one has arrived there, and from when on the next one may be. Where no disk
-/// has room for a slot, it would else be copied to and fro for ever.
+/// For each disk, the redirects since a move to it last completed, and the earliest time for the
+/// next. Without this backoff, a slot that fits on no disk would be copied back and forth forever.
 #[derive(Debug, Default)]
 pub(crate) struct Tries(Mutex<BTreeMap<DiskId, (u32, Monotonic)>>);
 
@@ -86,14 +88,14 @@ impl Tries {
         *next = now + pause;
     }
 
-    /// A slot has arrived on the disk.
+    /// Resets the backoff after a completed move.
     pub(crate) fn forget(&self, disk: DiskId) {
         self.of_disks().remove(&disk);
     }
 }
 
 impl DataNode {
-    /// Sends a slot elsewhere that moves to a disk of this node; gives where. The error says why it still moves here.
+    /// Redirects a move away from a disk of this node, and returns the new target.
     pub(crate) async fn hand_on(
         &self,
         step: SlotMove,
@@ -108,7 +110,7 @@ impl DataNode {
         }
         let to = source.elsewhere(step, self.incoming.bytes_of(step)).await?;
         let handed = self.hand_on_to(&store, step, to, source).await;
-        // also where it has failed: all of it would be sent again
+        // A failure counts too, because a retry sends all shards again.
         tries.ended(step.to, self.host.clock.now());
         handed.map(|()| to)
     }
@@ -121,14 +123,14 @@ impl DataNode {
         source: &dyn MoveSource,
     ) -> Result<(), String> {
         let mut handed = BTreeSet::new();
-        // nearly all of it while writes still come
+        // Forward most shards while writes continue, and the rest with the slot closed.
         self.hand_shards(store, step, to, &mut handed, false, source).await?;
         let mut closed = self.close_slot(step).await?;
         self.hand_shards(store, step, to, &mut handed, true, source).await?;
         closed.stay(true);
         let turned = source.turn(SlotMove { to, ..step }, self.config.incarnation).await;
         if is_past(step, &turned) {
-            // a write under the old epoch is refused when it may enter again
+            // Reopen only with the new map, so that writes under the old epoch are refused.
             self.until_epoch(step.group, step.epoch.next()).await;
         }
         closed.stay(false);
@@ -149,7 +151,8 @@ impl DataNode {
         closed.map_err(|_| "timed out waiting for writes to the slot to finish".to_owned())
     }
 
-    /// Brings what is here to another disk, but for what was brought there before. It `is_urgent` while writes wait for it.
+    /// Forwards the slot's shards that are not yet in `handed`. `is_urgent` is set while writes are
+    /// blocked.
     async fn hand_shards(
         &self,
         store: &Store,
@@ -216,9 +219,10 @@ impl DataNode {
                 || self.query_index(store, store.lookup(key)).await == Ok(None));
         match handed {
             Ok(()) => Ok(extent),
-            // it was deleted while it was read, or would have been if this disk could
+            // Deleted during the read, or garbage that this disk cannot delete.
             Err(_) if is_deleted => Ok(extent),
-            // A disk to which the slot moves looks for it at all others, as for what a lost disk had. At home nobody would.
+            // A new target searches the other disks for the shard, as in a rebuild. The assigned
+            // disk would not.
             Err(_) if is_lost.load(Ordering::Relaxed) && !self.is_home(step, to) => {
                 tracing::warn!(%extent, slot = step.slot.0, disk = %step.to,
                     "too few shards remain to rebuild a damaged shard; moving its slot without it");
@@ -228,7 +232,7 @@ impl DataNode {
         }
     }
 
-    /// The home of a slot that moves; `None`: it is lost.
+    /// The assigned disk of a moving slot, or `None` if that is lost.
     fn home_of(&self, step: SlotMove) -> Option<DiskId> {
         let map = self.map();
         let group = map.groups.get(&step.group)?;
@@ -249,8 +253,9 @@ impl DataNode {
     }
 }
 
-/// Whether the root has the group at a later epoch than the step's, or has it no more. That may be behind this very step's
-/// work: the root forgets its answers in time, and judges what is sent again as if it were new.
+/// Whether the root has the group at a later epoch, or has removed it. A stale-group error may be
+/// the effect of this very request, because the root eventually forgets its replies and evaluates a
+/// retry as new.
 fn is_past(step: SlotMove, turned: &Result<(), Failure>) -> bool {
     match turned {
         Ok(()) => true,
@@ -261,9 +266,9 @@ fn is_past(step: SlotMove, turned: &Result<(), Failure>) -> bool {
     }
 }
 
-/// The content of a shard, verified piece by piece. What cannot be read here is computed from others, or read at the slot's home,
-/// if it was copied from there: a disk that takes no writes may have lost more than that, or answer nothing. `is_lost`: it is
-/// certain that neither this disk nor the others have it.
+/// Streams a shard, verified piece by piece. A failing disk may also fail reads, so an unreadable
+/// piece is reconstructed, or read from the slot's assigned disk. Sets `is_lost` if a piece is
+/// definitely corrupt here and cannot be reconstructed.
 pub(crate) fn pieces<'a>(
     node: &'a DataNode,
     store: &'a Store,
@@ -301,7 +306,7 @@ pub(crate) fn pieces<'a>(
                 is_lost.fetch_or(is_certain, Ordering::Relaxed);
                 return Err(io::Error::other(failure));
             }
-            // the others may be damaged in other blocks
+            // Retry with one block, because the other shards may be damaged in different blocks.
             to = block;
         }
     };

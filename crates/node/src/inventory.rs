@@ -1,7 +1,8 @@
-//! What a disk holds, told to an audit: sums of cells, the shards in some of them, and whether certain ones are there.
+//! Answers queries about the content of a disk, mainly for audits: checksums of cells, the shards
+//! in given cells, and whether given shards exist.
 //!
-//! All of it comes from the index. `false` is certain: what was acknowledged is in the index (D9). Nothing
-//! here changes anything. Only older releases ask for cells; this one uses a `census`.
+//! Queries only read the index. An absence is definite, because every acknowledged shard is indexed
+//! (D9). Only older releases request cells; this one uses a `census`.
 
 use crate::DataNode;
 use ashlar_store::{ShardKey, ShardMeta, Store, StoreError};
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) const PAGE_SHARDS: usize = 4096;
 
 impl DataNode {
-    /// Answers an audit. Blocks for as long as a walk over the index takes.
+    /// Answers a query. Blocks, possibly for a scan of the whole index.
     pub(crate) fn inventory(&self, query: &DiskQuery) -> DiskAnswer {
         let store = self.store(query.disk()).filter(|store| !store.is_index_unavailable());
         let Some(store) = &store else {

@@ -1,13 +1,14 @@
-//! What this node does of the work that moves slots, and of the scrub, as operators see it.
+//! Reports this node's part of the background jobs to operators: slot moves and the scrub.
 //!
-//! How many slots are left is known where the root is led; here is known how fast they come, and what holds them up.
+//! The root leader knows how many slots remain. This node knows the copy rate and the reasons for
+//! delays.
 
 use crate::DataNode;
 use ashlar_types::{Cause, Job, WorkKind};
 use std::collections::BTreeMap;
 
 impl DataNode {
-    /// Its part of each piece of work.
+    /// This node's part of each job.
     pub fn jobs(&self) -> Vec<Job> {
         let mut jobs = self.moves();
         jobs.push(self.scrub_job());
@@ -38,7 +39,7 @@ impl DataNode {
         courtesy.yields().then(|| format!("throttled for client traffic: {mib} MiB/s per disk"))
     }
 
-    /// Of all disks together: what the present pass has verified, and what it has not.
+    /// The verified and remaining bytes of the current pass, summed over all disks.
     fn scrub_job(&self) -> Job {
         let mut job = Job::new(Cause::of(WorkKind::Scrub));
         for store in self.stores().values() {

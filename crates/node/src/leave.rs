@@ -1,26 +1,24 @@
-//! Giving up slots that have moved away: the last step of a move, "then drop" (D4).
+//! Deletes the old copy of a slot that has moved away: the last step of a move (D4).
 //!
-//! What may go is decided by the committed map alone (D2): the slot's home is another disk, and nothing of its group
-//! moves. That another disk became the home is the proof that it had all of the slot: it was copied, verified and counted
-//! before the root switched. Nothing is asked of anybody, and nothing follows from what somebody does not have. Where a lost
-//! disk had the slot meanwhile, and nobody could compute it, what is left here was asked for first (`copy.rs`).
+//! Only the committed map permits deletion (D2): the slot is assigned to another disk, and no slot
+//! of its group is moving. The assignment proves that the other disk had the whole slot, because it
+//! was copied, verified and recounted before the switch. Nothing is inferred from a shard's absence
+//! elsewhere. A rebuild that cannot reconstruct a shard fetches the old copy before it completes
+//! (`copy.rs`).
 //!
-//! What holds against a map that has grown old: the slot may have come back to this disk. Then whatever came here for it,
-//! by a writer or by a copy, came under a later epoch than this node knows. So a shard goes only if its epoch is older
-//! than the group's as known here, while no write is open and none has come under a later one (`gate.rs`).
-//!
-//! What is known to be damaged stays: the slot may have moved without it, because too few others are left to compute it,
-//! and all but one block of it may still be read here.
-//!
-//! A slot may come back before that. What was deleted while it was away nobody has asked this disk to delete, which was no
-//! home: it would stay for ever, and move on with the slot (D3). So what is left from before goes first, by the same rule, but
-//! for what the home has too: that may have rotted there since, and this be the last good one (D4).
-//!
-//! Or the group is struck off before that. Then no map says any more whose the slot was, and what is known of its departure does.
-//!
-//! Where the cluster goes on from a backup, its map may name homes of long ago, which have nothing any more, and what the disks have
-//! besides may be the only copy. So nothing is dropped until an operator says that it may (`docs/adr/0024`): the root is asked
-//! each time.
+//! - **Stale map.** The slot may have returned to this disk, but its new shards then have a later
+//!   epoch than this node knows. A shard is therefore deleted only if its epoch is older than the
+//!   group's, no write is open, and none was accepted under a later epoch (`gate.rs`).
+//! - **Damaged shards** are kept. The slot may have moved without one that could not be
+//!   reconstructed, and most of its blocks may still be readable here.
+//! - **Returning slot.** This disk missed the deletions while the slot was assigned elsewhere, so
+//!   old shards would stay forever (D3). They are deleted before the copy, except those that the
+//!   assigned disk also has: its copy may have been corrupted, leaving this as the last good one
+//!   (D4).
+//! - **Removed group.** The map no longer shows the assignment, so the recorded departure decides.
+//! - **Restore from backup.** The restored map may assign slots to disks that no longer have them,
+//!   so an old copy may be the only one. Nothing is deleted until an operator releases the recovery
+//!   hold, which is checked with the root each time.
 
 use crate::copy::{CopyError, MoveSource};
 use crate::gate::SlotPlace;
@@ -37,19 +35,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a slot stays readable where it was: readers that have not heard of its move find it there, and need not
-/// decode. Nothing is lost for those who are later still: they find out, and read elsewhere.
+/// How long a moved slot stays readable on its old disk, so that readers with an old map need not
+/// decode. Later readers fall back to other disks.
 const GRACE: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Between two attempts at a slot that cannot be given up now. It doubles up to [`AGAIN_AFTER_MAX`].
+/// The initial delay between attempts to delete a slot. It doubles up to [`AGAIN_AFTER_MAX`].
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 const AGAIN_AFTER_MAX: Duration = Duration::from_secs(60);
-/// Shards dropped at once, while the slot takes no writes.
+/// The shards deleted in one batch, during which the slot is closed to writes.
 const DROPPED_AT_ONCE: usize = 1000;
-/// So much of a shard is read at once, to verify it.
+/// The size of one read when a shard is verified.
 const PIECE_BYTES: u64 = 256 << 10;
 
-/// When a slot is to be given up.
+/// The schedule for deleting a slot.
 struct Leaving {
     due: Monotonic,
     pause: Duration,
@@ -66,15 +64,15 @@ impl Leaving {
     }
 }
 
-/// A disk that has looked at some of its slots, and whether it has given up each of them.
+/// A disk, and whether each attempted slot was deleted from it.
 type GivenUp = (DiskId, Vec<(SlotPlace, bool)>);
 
-/// Shards, each with the CRC of its content, and where the next page of them begins.
+/// Shards with their content CRCs, and the start of the next page.
 type Page = (Vec<(ShardMeta, u32)>, Option<ExtentId>);
 
 impl DataNode {
-    /// Gives up what has moved away, until it is dropped. Each disk does so by itself: what was begun on one that does not answer
-    /// may never end. `source` says whether something is spared.
+    /// Deletes the slots that have moved away. Runs until it is dropped. Disks proceed
+    /// independently, because work on a hung one may never end. `source` reports recovery holds.
     pub async fn give_up_slots(&self, source: &dyn MoveSource) {
         let mut leaving: BTreeMap<SlotPlace, Leaving> = BTreeMap::new();
         let mut seen = (Epoch(0), Stores::default());
@@ -99,7 +97,7 @@ impl DataNode {
             }
             let (map, stores) = (self.map(), self.stores());
             let now = self.host.clock.now();
-            // a disk that took long to open may have slots that left it long ago
+            // A disk that opened late may have slots that left it long ago.
             if map.epoch > seen.0 || !Arc::ptr_eq(&stores, &seen.1) {
                 let gone = self.slots_gone(&map).await;
                 leaving.retain(|at, _| gone.contains(at));
@@ -115,7 +113,7 @@ impl DataNode {
         }
     }
 
-    /// Gives up slots of one disk, one after the other; none while something is spared.
+    /// Deletes slots of one disk in turn, unless a recovery hold is or may be in place.
     pub(crate) async fn give_up_all(
         &self,
         disk: DiskId,
@@ -135,13 +133,14 @@ impl DataNode {
                 tracing::warn!(?at, %error, "cannot delete the old copy of a moved slot; will retry");
                 false
             });
-            // while another slot of its group moves nothing of it goes: that may be over before this disk has ended with the others
+            // While another slot of the group moves, nothing is deleted. Keep the slot scheduled,
+            // because that move may end before this batch does.
             ended.push((at, is_given_up && self.gone_since(&self.map(), at).is_some()));
         }
         (disk, ended)
     }
 
-    /// The slots of which a disk has shards and which have moved away from it.
+    /// The slots that have moved away from a disk that still has shards of them.
     pub(crate) async fn slots_gone(&self, map: &ClusterMap) -> Vec<SlotPlace> {
         let mut gone = Vec::new();
         for (&disk, store) in &*self.stores() {
@@ -150,7 +149,8 @@ impl DataNode {
             let places = slots.into_iter().map(|(group, slot)| SlotPlace { disk, group, slot });
             for at in places {
                 if let Some(epoch) = self.gone_since(map, at) {
-                    // it may have left before this node was started; and be back since this map, with what it left here
+                    // The slot may have left before this process started. Check the current map,
+                    // because it may also have returned since `map`.
                     if self.gone_since(&self.map(), at).is_some() {
                         self.departures.note(at, epoch);
                     }
@@ -161,28 +161,29 @@ impl DataNode {
         gone
     }
 
-    /// The epoch of a group of which the slot has moved away from this disk: what is older here may go. `None`: nothing may.
+    /// If the slot has left this disk, the epoch below which its shards may be deleted.
     fn gone_since(&self, map: &ClusterMap, at: SlotPlace) -> Option<Epoch> {
         match map.is_struck_off(at.group) {
-            // its homes had nothing any more, so nothing of it was named
+            // A group is removed only when its disks are empty, so none of its shards is
+            // referenced.
             true => self.departures.of(at).filter(|_| map.is_read(at.disk)),
             false => gone_since(map, at),
         }
     }
 
-    /// Drops what this disk has of a slot. `false`: not now.
+    /// Deletes a slot's old shards from this disk. Returns `false` if it must be retried.
     pub(crate) async fn give_up(&self, at: SlotPlace) -> Result<bool, StoreError> {
         let (mut known, mut after) = (Epoch(0), None);
         loop {
             let Some(epoch) = self.gone_since(&self.map(), at) else { return Ok(true) };
-            // one that takes no writes deletes nothing, and need not look for what it would
+            // A read-only disk cannot delete, so do not list its shards.
             let store = self.store(at.disk).filter(|store| store.usage().writable);
             let Some(store) = store else { return Ok(false) };
             if self.awaits_salvage(at).await {
                 return Ok(false);
             }
             if epoch != known {
-                // what was not older before may be now
+                // Restart the listing, because more shards may qualify under the new epoch.
                 (known, after) = (epoch, None);
             }
             let Some(_closed) = self.gate.close(at, epoch) else { return Ok(false) };
@@ -195,8 +196,9 @@ impl DataNode {
         }
     }
 
-    /// Drops what a disk still has of a slot from before it left, now that it comes back, but for what its home lists as well. That
-    /// has all of it that is named, and must not be lost. While something is spared, what the home does not list stays, too.
+    /// Before a slot returns, deletes the shards from before its departure, except those that its
+    /// assigned disk lists with the same CRC. That disk has every referenced shard, and must not be
+    /// lost. Under a recovery hold, shards that it does not list are kept too.
     pub(crate) async fn drop_leftovers(
         &self,
         store: &Store,
@@ -239,7 +241,7 @@ impl DataNode {
         self.host.tasks.run_at_disk(move || older(&looked, at, epoch, after)).await
     }
 
-    /// Reads all of a shard, so that its disk knows whether it is damaged: then it is brought again.
+    /// Reads a whole shard, so that any damage is recorded and the shard is copied again.
     async fn verify(&self, store: &Store, meta: &ShardMeta) -> Result<(), StoreError> {
         let map = self.map();
         let priority =
@@ -251,7 +253,7 @@ impl DataNode {
             match store.read(meta.key, from, length).await {
                 Ok(_) => from += length,
                 Err(StoreError::Corrupt | StoreError::NotFound) => return Ok(()),
-                // one bad sector is no disk that takes nothing more
+                // One bad sector must not count as a target that refuses writes.
                 Err(StoreError::Io(_)) if is_damaged(store, meta.key) => return Ok(()),
                 Err(error) => return Err(error),
             }
@@ -260,7 +262,7 @@ impl DataNode {
     }
 }
 
-/// Whether a disk knows that a shard is damaged, or cannot be read.
+/// Whether a shard is listed as damaged or unreadable.
 fn is_damaged(store: &Store, key: ShardKey) -> bool {
     store.damaged_shards().iter().any(|(damaged, _)| *damaged == key)
 }
@@ -274,7 +276,7 @@ async fn drop_all(store: &Store, shards: &[(ShardMeta, u32)]) -> Result<(), Stor
     Ok(())
 }
 
-/// What is to be given up now, by disk, but for the disks that are `busy` with what came before.
+/// The slots that are due for deletion, by disk, without the `busy` disks.
 fn due(
     leaving: &BTreeMap<SlotPlace, Leaving>,
     busy: &BTreeSet<DiskId>,
@@ -289,8 +291,8 @@ fn due(
     due
 }
 
-/// The epoch of a group of which the slot has moved away from this disk. `None`: it has not, or the disk is lost and is
-/// left as it is.
+/// The group's epoch, if the slot has left this disk and the group has no move. `None` also if this
+/// disk or the assigned one is lost.
 fn gone_since(map: &ClusterMap, at: SlotPlace) -> Option<Epoch> {
     let group = map.groups.get(&at.group)?;
     let home = *group.homes.get(usize::from(at.slot.0))?;
@@ -301,7 +303,7 @@ fn gone_since(map: &ClusterMap, at: SlotPlace) -> Option<Epoch> {
     is_gone.then_some(group.epoch)
 }
 
-/// A page of the shards that are older than an epoch, but for those that are known to be damaged.
+/// A page of the shards with an epoch below `epoch`, without those known to be damaged.
 fn older(
     store: &Store,
     at: SlotPlace,

@@ -1,12 +1,16 @@
-//! The data node: serves the shards of its disks over the internal port, and says how its disks are.
+//! The data node: serves the shards of its disks on the internal port, and reports the state of
+//! those disks.
 //!
-//! Shard bytes travel as HTTP bodies ([`ashlar_wire::shard`] says how requests are written); everything else is gRPC.
-//! A PUT is answered when the shard is durable and what came is what was sent (D1); a GET sends only verified bytes
-//! (D5); a write under an older epoch of its placement group is refused (R12). A shard is deleted
-//! only when the range that has its extent in the gc queue says so (D2). Every block is verified within
-//! a cycle, and what is damaged is healed from other shards. A bad disk is out, or suspect, and the others are served;
-//! disks come and go while the node runs. A slot that moves here is copied by this node, and one that has moved away is
-//! given up by it; clients go first.
+//! Shard content travels in HTTP bodies ([`ashlar_wire::shard`]), and everything else over gRPC.
+//!
+//! - A PUT succeeds only when the shard is durable and matches the sender's checksum (D1).
+//! - A GET sends only verified bytes (D5).
+//! - A write under an old epoch of its placement group is refused (R12).
+//! - A shard is collected only after its range confirms that the extent is in the GC queue (D2).
+//!
+//! The node scrubs every block once per cycle and repairs damage from other shards. It copies the
+//! slots that move to its disks and deletes those that have left, throttled in favour of clients. A
+//! failed disk does not affect the others, and disks can be added and removed online.
 
 mod census;
 mod collect;

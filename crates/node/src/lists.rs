@@ -1,5 +1,6 @@
-//! Listing a slot, and with it acknowledging an epoch of its group: what a move asks of the disks that have the group's
-//! shards (`docs/adr/0012-how-a-slot-moves.md`).
+//! Lists a slot for a move. The first page also acknowledges the move's epoch: the node waits until
+//! it has that epoch and all older writes have ended, so the list cannot miss one. See
+//! `docs/internals/data.md`.
 
 use crate::DataNode;
 use crate::gate::SlotPlace;
@@ -7,11 +8,11 @@ use ashlar_store::{BEGIN_PATIENCE, ROOM_PATIENCE, ShardMeta, Store, StoreError};
 use ashlar_types::{LISTED_SHARDS_MAX, ListShards, ListedShard, ShardsListed, bug};
 use std::time::Duration;
 
-/// How long an answer waits for the map, or for open writes to end.
+/// How long a listing waits for the map and for open writes.
 const ACKNOWLEDGE_PATIENCE: Duration = Duration::from_secs(10);
-/// How long writes under an older epoch may take to finish by themselves: longer ones are broken off.
+/// How long writes under an older epoch may continue before they are aborted.
 const OPEN_WRITES_PATIENCE: Duration = Duration::from_secs(5);
-/// One that waits for its turn and for room on its disk does not hear that it is broken off: it has ended by then.
+/// A write that waits for a frame or for space cannot be aborted, so those waits must end first.
 const _: () = assert!(
     BEGIN_PATIENCE.as_millis() + ROOM_PATIENCE.as_millis() < OPEN_WRITES_PATIENCE.as_millis()
 );
@@ -34,14 +35,14 @@ impl DataNode {
         store: &Store,
         ask: &ListShards,
     ) -> Result<ShardsListed, StoreError> {
-        // behind the first page nothing older can come any more
+        // After the first page, no write under an older epoch can arrive.
         if ask.after.is_none() {
             let acknowledged = self.acknowledge(ask);
             if self.host.clock.timeout(ACKNOWLEDGE_PATIENCE, acknowledged).await.is_err() {
                 return Ok(ShardsListed::NotYet);
             }
         } else if self.pg_epoch(ask.group).is_none_or(|known| known < ask.epoch) {
-            // it has started anew since the first page
+            // The node has restarted since the first page.
             return Ok(ShardsListed::NotYet);
         }
         self.page(store, ask).await
@@ -60,8 +61,9 @@ impl DataNode {
     async fn page(&self, store: &Store, ask: &ListShards) -> Result<ShardsListed, StoreError> {
         let limit = usize::try_from(ask.limit.clamp(1, LISTED_SHARDS_MAX)).unwrap_or(1);
         let (mut shards, next) = store.slot_page(ask.group, ask.slot, ask.after, limit).await?;
-        // Nobody needs what its range has let go. Most others have deleted theirs, so that a move would wait for it until this disk
-        // can be read, or deletes it. Who asks whether a group is empty hears of it.
+        // Hide undeleted garbage from moves. The other disks have mostly deleted theirs, so a move
+        // would wait until this disk can read or delete it. A check for an empty group still sees
+        // it.
         if self.map().groups.get(&ask.group).is_some_and(|group| group.moving.is_some()) {
             shards.retain(|(meta, _)| !self.let_go.has(ask.disk, meta.key));
         }

@@ -1,4 +1,8 @@
-//! A data node: its disks, and the cluster map by which it judges epochs.
+//! [`DataNode`], the shared state of the data role: its disks, the cluster map against which it
+//! validates epochs, and the state of its background work.
+//!
+//! This module starts and stops the node, adds, removes and monitors disks, and follows the map.
+//! Other modules extend the type with requests, moves and the scrub.
 
 use crate::collect::LetGo;
 use crate::copy::IncomingMoves;
@@ -26,29 +30,29 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// So long a start waits for its disks: twice what the largest one may take after a crash. Those that take longer come
-/// when they are open.
+/// How long startup waits for the disks: twice the crash recovery time of the largest. Slower disks
+/// enter service when they are open.
 const OPEN_PATIENCE: Duration = Duration::from_secs(60);
-/// So long a disk may take to close: one that does not answer is recovered by the next start.
+/// How long a disk may take to close. A hung one is recovered at the next start.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
-/// How often the disks are looked at.
+/// The interval of disk checks and throttle updates.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const VANISHED: &str = "the disk was wiped or unmounted: mount it and restart the node, or replace it (ashlar disk replace)";
 
-/// What a data node is started with.
+/// The settings of a data node.
 #[derive(Debug, Clone)]
 pub struct DataConfig {
     /// This node.
     pub node: NodeId,
-    /// Its incarnation: what its ping answers.
+    /// The incarnation of this process, which pings report.
     pub incarnation: u64,
     /// Its cluster.
     pub cluster: ClusterId,
-    /// One directory a disk. They must exist.
+    /// One directory per disk. They must exist.
     pub disks: Vec<PathBuf>,
-    /// Which disk was in a directory when it was last open, for those of which that is known.
+    /// The disk that each directory held when it was last open, if known.
     pub known: BTreeMap<PathBuf, DiskId>,
-    /// How far disks had come: an older image of one is not served.
+    /// The saved progress of each disk. An older image is not served.
     pub reached: BTreeMap<DiskId, Reached>,
     /// See [`StoreConfig`].
     pub small_segment_bytes: u64,
@@ -60,26 +64,26 @@ pub struct DataConfig {
     pub direct_io: bool,
     /// Within this time every block of a disk is verified.
     pub scrub_cycle: Duration,
-    /// What moves comes to each disk no faster, and slower while clients wait for it; 0: as fast as it goes.
+    /// The rate limit of moves to each disk, lowered under client load. 0 means unlimited.
     pub move_bytes_per_second: u64,
 }
 
-/// Why a data node does not start.
+/// Why a data node cannot start, or cannot add or remove a disk.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DataNodeError {
-    /// None of its disks can be served; this is what they say.
+    /// No disk can be served. Contains the reasons.
     #[error("{0}")]
     NoDisk(String),
-    /// A directory that is in use by this node already.
+    /// This node already uses the directory.
     #[error("{0} is already a disk of this node: list each directory once")]
     Twice(PathBuf),
-    /// A disk that is to be added cannot be served.
+    /// The new disk cannot be opened.
     #[error("{0}")]
     NotAdded(String),
-    /// A directory that is to become a disk has something in it.
+    /// The directory for a new disk is not empty.
     #[error("{0} is not empty: mount the new disk there, or empty it")]
     NotEmpty(PathBuf),
-    /// A directory that is to become a disk holds one of this node that is not served: what it has may be needed.
+    /// The directory for a new disk holds an unused disk of this node, whose data may be needed.
     #[error(
         "{dir} holds disk {disk} of this node: add it to the node's configuration and restart the node to use it again; \
          empty it only if ashlar disk ls does not show the disk, or shows it as dead or removed"
@@ -87,10 +91,10 @@ pub enum DataNodeError {
     HoldsDisk {
         /// The directory.
         dir: PathBuf,
-        /// What it holds.
+        /// The disk that it holds.
         disk: DiskId,
     },
-    /// No disk of this node.
+    /// The disk is not attached to this node.
     #[error("disk {0} is not attached to this node")]
     NoSuchDisk(DiskId),
 }
@@ -103,7 +107,7 @@ pub struct DataNode {
     locations: Arc<Mutex<Locations>>,
     stream_memory_bytes: OnceLock<u64>,
     map: watch::Sender<Arc<ClusterMap>>,
-    /// The newest epoch of the map that it has heard of.
+    /// The newest map epoch that a peer is known to have.
     heard: watch::Sender<Epoch>,
     /// See [`DataNode::admit`].
     is_admitted: watch::Sender<bool>,
@@ -114,14 +118,14 @@ pub struct DataNode {
     /// The slots of returned disks whose old shards may be deleted.
     pub(crate) salvaged: Mutex<std::collections::BTreeSet<SlotPlace>>,
     pub(crate) pace: Pace,
-    /// Sets the pace, by how long clients wait.
+    /// Sets the rate of `pace` from client latency.
     courtesy: Mutex<Courtesy>,
     pub(crate) waiting: Waiting,
-    /// Work that stands still.
+    /// The background jobs that are paused.
     pauses: Mutex<Pauses>,
-    /// What the scrub verifies.
+    /// The throughput of the scrub.
     pub(crate) scrubbed: Mutex<Meter>,
-    /// Of each disk.
+    /// The repair state of each disk.
     pub(crate) healing: Mutex<BTreeMap<DiskId, Healing>>,
 }
 
@@ -132,8 +136,8 @@ impl std::fmt::Debug for DataNode {
 }
 
 impl DataNode {
-    /// Opens all disks, at the same time. Those that cannot be opened are out, and the others are served; it fails only
-    /// where none is.
+    /// Opens all disks concurrently. Those that fail are out of service, and the start fails only
+    /// if all do.
     pub async fn start(host: Host, config: DataConfig) -> Result<Arc<Self>, DataNodeError> {
         let node = Self::start_degraded(host, config).await?;
         let reports = node.disk_reports();
@@ -207,8 +211,8 @@ impl DataNode {
         self.locations.lock().device(dir, self.config.node.0)
     }
 
-    /// The root has taken this start for that of the node. Until then it may be an old image, or a copy: what it said of a slot
-    /// that moves to the node would be taken for the node's word (D4).
+    /// Declares that the root has accepted this incarnation. Until then the node may be a stale
+    /// image or a clone, and must not report moves as complete (D4).
     pub fn admit(&self) {
         self.is_admitted.send_replace(true);
     }
@@ -218,7 +222,7 @@ impl DataNode {
         drop(self.is_admitted.subscribe().wait_for(|&is_admitted| is_admitted).await);
     }
 
-    /// Opens a directory that was announced, in the background.
+    /// Opens a directory in the background, after `Disks::announce`.
     fn open(&self, dir: &Path, expects: Option<DiskId>) {
         let owner = Owner { cluster: self.config.cluster, node: self.config.node };
         let (host, disks, dir) = (self.host.clone(), self.disks.clone(), dir.to_owned());
@@ -245,7 +249,8 @@ impl DataNode {
         }
     }
 
-    /// How large a disk would be that is added in this directory. Refused where something is in it: nobody means that.
+    /// The capacity that a new disk in this directory would have. Fails unless the directory is
+    /// blank.
     pub async fn offered(&self, dir: &Path) -> Result<DiskUsage, DataNodeError> {
         if self.disks.is_used(dir) {
             return Err(DataNodeError::Twice(dir.to_owned()));
@@ -265,8 +270,8 @@ impl DataNode {
         usage.ok_or_else(|| DataNodeError::NotEmpty(dir.to_owned()))
     }
 
-    /// Opens a further directory while the node runs; formats it, if it is empty. Where that fails nothing has changed.
-    /// The cluster has to be told of the disk by the caller.
+    /// Opens another directory online, and formats it if it is empty. On failure the node is
+    /// unchanged. The caller must register the disk with the cluster.
     pub async fn add_disk(&self, dir: &Path) -> Result<Disk, DataNodeError> {
         let before = self.disks.announce(dir, None)?;
         self.open(dir, None);
@@ -285,8 +290,8 @@ impl DataNode {
         }
     }
 
-    /// Closes a disk, or forgets one that is out, while the node runs; where it was. Nothing is moved away from it first:
-    /// that it may go is for the caller to know.
+    /// Detaches a disk online, and returns its directory. No data is moved: the caller must ensure
+    /// that the disk is no longer needed.
     pub async fn close_disk(&self, disk: DiskId) -> Result<PathBuf, DataNodeError> {
         let (dir, store) = self.disks.take(disk).ok_or(DataNodeError::NoSuchDisk(disk))?;
         self.let_go.forget_disk(disk);
@@ -297,7 +302,7 @@ impl DataNode {
         Ok(dir)
     }
 
-    /// Takes a disk out of service that must not be served, and says why: as an old image, or a clone.
+    /// Takes a disk out of service, for example because it is a stale image or a clone.
     pub async fn put_out(&self, disk: DiskId, why: &str) {
         let store = self.disks.put_out(disk, why);
         self.disks.look();
@@ -306,7 +311,7 @@ impl DataNode {
         }
     }
 
-    /// Its disks, as it tells them the cluster when it boots.
+    /// The disks in service, as the node registers them at boot.
     pub fn disks(&self) -> Vec<Disk> {
         self.stores().values().map(|store| self.describe(store)).collect()
     }
@@ -328,7 +333,7 @@ impl DataNode {
         }
     }
 
-    /// The disks that are served now: they come and go.
+    /// A snapshot of the disks in service.
     pub fn stores(&self) -> Stores {
         self.disks.served()
     }
@@ -338,12 +343,13 @@ impl DataNode {
         self.stores().get(&disk).cloned()
     }
 
-    /// Follows which disks are served.
+    /// Subscribes to the set of disks in service.
     pub fn follow_stores(&self) -> watch::Receiver<Stores> {
         self.disks.follow_served()
     }
 
-    /// Why a disk of this node is not served: then what it has is unknown. `None`: it is served, or not of this node.
+    /// Why a disk is out of service, in which case its content is unknown. `None` if it is in
+    /// service or does not belong to this node.
     pub fn why_out(&self, disk: DiskId) -> Option<String> {
         self.disks.why_out(disk)
     }
@@ -353,18 +359,18 @@ impl DataNode {
         self.disks.is_opening(disk)
     }
 
-    /// How its disks are, by directory; also those that are not served.
+    /// The state of each directory, including those out of service.
     pub fn disk_reports(&self) -> Vec<DiskReport> {
         self.disks.report()
     }
 
-    /// Follows how its disks are: the value changes with each disk that comes, goes, is suspect or out.
+    /// Subscribes to the states of the disks.
     pub fn follow_disks(&self) -> watch::Receiver<Vec<DiskReport>> {
         self.disks.follow()
     }
 
-    /// Looks at the disks again and again: how full they are, whether they answer, and how long clients wait for them. It
-    /// goes on until it is dropped.
+    /// Periodically checks the usage and health of the disks, and updates the throttle. Runs until
+    /// it is dropped.
     pub async fn watch_disks(&self) {
         loop {
             self.look_at_disks().await;
@@ -373,7 +379,7 @@ impl DataNode {
         }
     }
 
-    /// Looks at the disks once. One that does not answer keeps the look waiting for no longer than a second.
+    /// Checks the disks once. Waits at most a second for a hung one.
     pub async fn look_at_disks(&self) {
         let stores = self.stores();
         self.share_stream_memory(&stores);
@@ -391,7 +397,7 @@ impl DataNode {
         count(&self.disks.report());
     }
 
-    /// What work at a disk comes to; `None`: the disk does not answer, so that it may never end.
+    /// Awaits `work`, or returns `None` if the disk hangs.
     pub(crate) async fn while_it_answers<T>(
         &self,
         store: &Store,
@@ -413,7 +419,7 @@ impl DataNode {
         self.courtesy.lock()
     }
 
-    /// Sets how fast data may move here from now on.
+    /// Updates the rate of moves from the latest client latencies.
     pub(crate) fn let_clients_go_first(&self) {
         let mut courtesy = self.courtesy();
         courtesy.judge(self.waiting.look(), self.pace.has_moved());
@@ -422,59 +428,59 @@ impl DataNode {
         metrics::gauge!("ashlar_move_limit_bytes").set(courtesy.rate() as f64);
     }
 
-    /// From now on this work stands still, and no other.
+    /// Replaces the set of paused jobs.
     pub fn set_pauses(&self, pauses: Pauses) {
         *self.pauses.lock() = pauses;
     }
 
-    /// Whether work stands still.
+    /// Whether a job is paused for data with this fault tolerance.
     pub(crate) fn is_paused(&self, kind: WorkKind, margin: Margin) -> bool {
         self.pauses.lock().hold(kind, margin)
     }
 
-    /// Serves shards: to be mounted on the internal port.
+    /// The HTTP routes for shards, to be mounted on the internal port.
     pub fn router(self: &Arc<Self>) -> axum::Router {
         shards::router(self.clone())
     }
 
-    /// Serves the rest: to be mounted beside it. `judge` says what may be deleted.
+    /// The gRPC service, to be mounted beside [`Self::router`]. `judge` confirms deletions.
     pub fn data_service(self: &Arc<Self>, judge: Arc<dyn GarbageJudge>) -> DataServer<DataService> {
         DataServer::new(DataService::new(self.clone(), judge))
     }
 
-    /// From now on epochs are judged by this map. An older one than is known changes nothing.
+    /// Installs a cluster map, unless it is no newer than the current one.
     pub fn set_map(&self, map: Arc<ClusterMap>) {
         self.map.send_if_modified(|known| {
             let is_newer = map.epoch > known.epoch;
             if is_newer {
-                // before anybody works by the new one
+                // Record departures before any task can see the new map.
                 self.departures.compare(self.config.node, known, &map);
                 *known = map;
-                // of small slots that is most of what a move costs, and it costs every node
+                // For small slots, map changes are the main cost of a move, and every node pays it.
                 self.pace.note_move();
             }
             is_newer
         });
     }
 
-    /// As after a start.
+    /// Simulates a restart.
     #[cfg(test)]
     pub(crate) fn forget_map(&self) {
         self.map.send_replace(Arc::default());
         self.departures.forget_all();
     }
 
-    /// The map that it has.
+    /// The current map.
     pub(crate) fn map(&self) -> Arc<ClusterMap> {
         self.map.borrow().clone()
     }
 
-    /// The epoch of the map that it has.
+    /// The epoch of the current map.
     pub fn map_epoch(&self) -> Epoch {
         self.map.borrow().epoch
     }
 
-    /// Somebody has a map of this epoch.
+    /// Records that a peer has a map of this epoch.
     pub(crate) fn heard_of(&self, epoch: Epoch) {
         self.heard.send_if_modified(|known| {
             let is_newer = epoch > *known;
@@ -483,7 +489,7 @@ impl DataNode {
         });
     }
 
-    /// Whether it has heard of a newer map than it has.
+    /// Whether a peer is known to have a newer map.
     pub fn wants_map(&self) -> bool {
         *self.heard.borrow() > self.map_epoch()
     }
@@ -494,30 +500,31 @@ impl DataNode {
         drop(self.heard.subscribe().wait_for(|heard| *heard > known).await);
     }
 
-    /// Waits until its map has changed since `seen`.
+    /// Waits for a map newer than `seen`.
     pub(crate) async fn map_changed(&self, seen: Epoch) {
         let mut maps = self.map.subscribe();
         drop(maps.wait_for(|map| map.epoch > seen).await);
     }
 
-    /// Waits until its map has a group at this epoch or a later one, or the group was struck off since. Somebody has such a map.
+    /// Waits until the group has reached `epoch` or is removed. Such a map is known to exist, so
+    /// this requests it.
     pub(crate) async fn until_epoch(&self, pg: PgId, epoch: Epoch) {
         let map = self.map();
         if !has_come_to(&map, pg, epoch) {
-            // a group never gets ahead of the map
+            // A group's epoch never exceeds the map's, so a newer map exists.
             self.heard_of(map.epoch.next());
         }
         self.group_comes_to(pg, epoch).await;
     }
 
-    /// The same where it is not known whether anybody has: nobody is asked for it.
+    /// As [`Self::until_epoch`], without requesting a map that may not exist.
     pub(crate) async fn group_comes_to(&self, pg: PgId, epoch: Epoch) {
         let mut maps = self.map.subscribe();
         drop(maps.wait_for(|map| has_come_to(map, pg, epoch)).await);
     }
 
-    /// Whether a slot moves to this disk, and the map does not know this start of the node. An earlier one may have sent the
-    /// slot elsewhere, and its word is good until the root has taken this start (`hand_on.rs`).
+    /// Whether a slot is moving to this disk while the map lacks this incarnation. The root may
+    /// then still accept a redirect from an earlier one (`hand_on.rs`).
     pub(crate) fn may_have_handed_on(&self, at: SlotPlace) -> bool {
         let map = self.map.borrow();
         let moves_here = |group: &PlacementGroup| group.target(at.slot) == Some(at.disk);
@@ -533,30 +540,30 @@ impl DataNode {
         self.map.borrow().disks.get(&disk).is_some_and(|disk| !disk.state.is_read())
     }
 
-    /// Whether a placement group was struck off.
+    /// Whether a placement group has been removed.
     pub(crate) fn is_struck_off(&self, pg: PgId) -> bool {
         self.map.borrow().is_struck_off(pg)
     }
 
-    /// The epoch of a placement group; `None`: the map that this node has does not know it.
+    /// The epoch of a placement group, if the current map has it.
     pub(crate) fn pg_epoch(&self, pg: PgId) -> Option<Epoch> {
         self.map.borrow().groups.get(&pg).map(|group| group.epoch)
     }
 
-    /// Closes all disks cleanly. Writes that come later are refused. A disk that does not answer is not waited for.
+    /// Closes all disks cleanly, with a timeout for hung ones. Later writes are refused.
     pub async fn stop(&self) {
         let stores = self.disks.take_all();
         join_all(stores.iter().map(|store| close(&self.host, store))).await;
     }
 }
 
-/// Whether a map has a group at this epoch or a later one, or the group was struck off since.
+/// Whether the group has reached `epoch` in `map`, or has been removed.
 fn has_come_to(map: &ClusterMap, pg: PgId, epoch: Epoch) -> bool {
     map.is_struck_off(pg) || map.groups.get(&pg).is_some_and(|group| group.epoch >= epoch)
 }
 
-/// What all directories say of which no disk is served. Where they held some, a new one begins in another place: nothing tells a
-/// disk that is lost from one that is not mounted.
+/// Explains why no disk is in service. If the directories held disks, it advises a new directory,
+/// because a lost disk cannot be told from an unmounted one.
 fn why_none(reports: &[DiskReport]) -> String {
     if reports.is_empty() {
         return "no data directory is configured".to_owned();

@@ -1,4 +1,5 @@
-//! How fast what moves may come to each disk, so that clients keep their part of it.
+//! Limits the byte rate of moves to each disk. Ordinary moves run at the rate of the adaptive
+//! throttle, rebuilds at the configured limit, and groups without redundancy at full speed.
 
 use ashlar_host::{Clock, Monotonic, Turns};
 use ashlar_types::{ClusterMap, DiskId, PlacementGroup};
@@ -30,12 +31,13 @@ impl Priority {
     }
 }
 
-/// Lets bytes through at a rate: whoever takes some waits until those before have had their time.
+/// A rate limiter for each disk. A caller waits until the bytes booked before it have had their
+/// time.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
-    /// 0: as fast as it goes.
+    /// The throttled rate. 0 means unlimited.
     bytes_per_second: AtomicU64,
-    /// This node has done something for a move since the last look.
+    /// This node has done work for a move since the last throttle update.
     has_moved: AtomicBool,
     turns: Turns<DiskId>,
     /// The configured rate.
@@ -52,27 +54,27 @@ impl Pace {
         }
     }
 
-    /// Bytes in a second; 0: as fast as it goes.
+    /// The throttled rate in bytes per second. 0 means unlimited.
     fn rate(&self) -> u64 {
         self.bytes_per_second.load(Ordering::Relaxed)
     }
 
-    /// From now on it is this rate.
+    /// Sets the throttled rate.
     pub(crate) fn set(&self, bytes_per_second: u64) {
         self.bytes_per_second.store(bytes_per_second, Ordering::Relaxed);
     }
 
-    /// This node does something for a move.
+    /// Records work for a move.
     pub(crate) fn note_move(&self) {
         self.has_moved.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it has since this was asked last.
+    /// Whether there was work for a move since the previous call.
     pub(crate) fn has_moved(&self) -> bool {
         self.has_moved.swap(false, Ordering::Relaxed)
     }
 
-    /// Waits until bytes may be brought to a disk.
+    /// Waits until `bytes` may be copied to a disk.
     pub(crate) async fn take(
         &self,
         clock: &dyn Clock,
@@ -114,7 +116,7 @@ impl Pace {
         self.urgent_turns.book(disk, bytes, self.limit, now)
     }
 
-    /// When it may begin.
+    /// Books bytes at the throttled rate, and returns when they may start.
     fn book(&self, disk: DiskId, bytes: u64, now: Monotonic) -> Monotonic {
         self.note_move();
         self.turns.book(disk, bytes, self.rate(), now)

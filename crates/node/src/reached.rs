@@ -1,15 +1,15 @@
-//! A node knows how far its disks have come, so that its next start refuses an older image of one (R10).
+//! Records the progress of each disk, so that the next start refuses a stale image (R10).
 //!
-//! The root knows of each boot, and refuses an image of before the last one. Of what a disk was given since, it knows
-//! nothing. So about once a minute each disk that was written to is advanced ([`ashlar_store::Store::advance`]), and what
-//! it has come to is kept beside the node's identity.
+//! The root records every boot, and so detects an image from before the last one, but it does not
+//! see later writes. About once a minute, each disk with new writes is therefore advanced
+//! ([`ashlar_store::Store::advance`]), and the result is saved beside the node's identity.
 //!
-//! That is kept a minute later: a disk that lost its last seconds with the power, against its word, has almost all, and is
-//! served. And it is kept only of a disk that the root knows as it is open here: what the root has yet to judge may be the
-//! image, and must not outrun the disk itself.
+//! A result is saved one interval late, so that a disk that loses its last seconds of synced writes
+//! in a power failure is still served. It is saved only if the root has registered the disk's
+//! current incarnation: an unchecked disk may be an image, and must not overtake the original.
 //!
-//! What it cannot tell: an image that is younger than two minutes or so; and one of the whole machine, of which the voters of
-//! the root tell (crate `meta`).
+//! This does not detect an image younger than about two minutes. An image of the whole machine is
+//! left to the root's voters (crate `meta`).
 
 use crate::DataNode;
 use ashlar_store::{Reached, Store};
@@ -17,32 +17,33 @@ use ashlar_types::DiskId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// So long a disk may take: one that does not answer is told of elsewhere.
+/// How long to wait for a disk. A hung one is reported elsewhere.
 const ADVANCE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// How far the disks of a node have come.
+/// The progress of a node's disks.
 #[derive(Debug, Default)]
 pub struct DisksReached {
-    /// To be kept.
+    /// The progress to save.
     due: BTreeMap<DiskId, Reached>,
-    /// When they were advanced last.
+    /// The latest progress, which becomes due in the next interval.
     last: BTreeMap<DiskId, Reached>,
 }
 
 impl DisksReached {
-    /// Goes on from what was kept.
+    /// Continues from the saved progress.
     pub fn new(kept: BTreeMap<DiskId, Reached>) -> Self {
         Self { due: kept, last: BTreeMap::new() }
     }
 
-    /// What is to be kept, and given to the next start.
+    /// The progress to save and pass to the next start.
     pub fn due(&self) -> &BTreeMap<DiskId, Reached> {
         &self.due
     }
 }
 
 impl DataNode {
-    /// Advances the disks that were written to since the last call: a minute ago or so. `true`: there is more to be kept.
+    /// Advances the disks with writes since the previous call. Call it about once a minute. Returns
+    /// whether [`DisksReached::due`] has changed.
     pub async fn advance_disks(&self, reached: &mut DisksReached) -> bool {
         let before = reached.due.clone();
         let stores = self.stores();
@@ -69,7 +70,7 @@ impl DataNode {
         reached.due != before
     }
 
-    /// Whether the root has taken this boot, and the disk with it.
+    /// Whether the map has the current incarnations of this node and the disk.
     fn is_known_as_open(&self, store: &Store) -> bool {
         let map = self.map();
         let node = map.nodes.get(&self.config.node);

@@ -1,9 +1,11 @@
-//! Scrub and heal: every block of every disk is verified within a cycle, at a pace that the disk hardly feels, and what
-//! is damaged is computed anew from other shards of its extent and written again. Damage that a reader met is healed at
-//! the next step too. Beside each step some shards are moved out of large segments that are mostly holes.
+//! Drives the scrub of each disk, and repairs damaged shards.
 //!
-//! Nothing here asks the metadata: what a disk has to hold stands in its own index. A shard that cannot be healed now
-//! stays listed, is never served (D5), and is tried again.
+//! Steps are paced so that every block is verified once per cycle with little load. A damaged
+//! shard, whether the scrub or a reader found it, is reconstructed from the other shards of its
+//! extent and rewritten at the next step. Each step also compacts some sparse large segments.
+//!
+//! The metadata is not consulted: the disk's index lists the shards to verify. A shard that cannot
+//! be repaired stays listed and is retried, and its damaged bytes are never served (D5).
 
 use crate::DataNode;
 use crate::copy::BLOCK_BYTES;
@@ -18,21 +20,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-/// Verified at once.
+/// The bytes verified in one step.
 const STEP_BYTES: u64 = 4 << 20;
-/// Between two steps: no more often than the first, and no more seldom than the second, so that what readers found does
-/// not wait.
+/// The bounds of the step interval. The maximum limits how long damage found by readers waits for
+/// repair.
 const STEP_EVERY_MIN: Duration = Duration::from_millis(20);
 const STEP_EVERY_MAX: Duration = Duration::from_secs(30);
 /// After damage, the scrub reads up to 20 MiB/s, in at most a quarter of the disk's time.
 const FAST_DELAY_MIN: Duration = Duration::from_millis(200);
-/// Shards that are tried before the disk rests. Where none of them is healed, the others wait for the next step.
+/// The repairs attempted before a pause. If none succeeds, the rest wait for the next step.
 const HEALED_AT_ONCE: usize = 16;
 
-/// Gives bytes of a shard that are lost here, from other shards of its extent.
+/// Reconstructs parts of a shard from the other shards of its extent.
 #[async_trait]
 pub trait ColumnSource: Send + Sync + 'static {
-    /// The bytes at these offsets.
+    /// Reconstructs a byte range.
     async fn column(&self, column: Column, span: Range<u64>) -> Result<Bytes, Failure>;
 }
 
@@ -46,27 +48,26 @@ impl ColumnSource for Client {
 /// Why a shard was not healed.
 #[derive(Debug, thiserror::Error)]
 enum HealError {
-    /// What is damaged from there on cannot be had from others.
+    /// The bytes at offset `from` cannot be reconstructed.
     #[error("{failure}")]
     Others { from: u64, failure: Failure },
     #[error("{0}")]
     Store(#[from] StoreError),
 }
 
-/// What was tried to be healed on a disk.
+/// The repair state of a disk.
 #[derive(Debug, Default)]
 pub(crate) struct Healing {
     last: Option<ShardKey>,
-    /// What others could not make good, and from where on. That is asked for first when it is tried again: else all before it would
-    /// be written each time, in vain.
+    /// The offset at which each failed repair stopped. A retry fetches that block first, to avoid
+    /// rewriting everything before it in vain.
     in_vain: BTreeMap<ShardKey, u64>,
     /// The scrub runs faster until it has completed this many passes.
     fast_until_pass: u64,
 }
 
 impl DataNode {
-    /// Verifies all disks again and again, each within the configured cycle, also those that come later. It goes on until
-    /// it is dropped.
+    /// Scrubs every disk once per cycle, including disks added later. Runs until it is dropped.
     pub async fn scrub(&self, source: &dyn ColumnSource) {
         let mut followed = self.follow_stores();
         let (mut running, mut scrubbed) = (FuturesUnordered::new(), BTreeSet::new());
@@ -90,7 +91,7 @@ impl DataNode {
         }
     }
 
-    /// Goes through all disks once, without a pause, from where each of them is.
+    /// Finishes the current pass of every disk, without pacing.
     pub async fn scrub_once(&self, source: &dyn ColumnSource) {
         let stores = self.stores();
         let passes = stores.values().map(|store| async move {
@@ -111,7 +112,7 @@ impl DataNode {
         }
     }
 
-    /// Until the disk is served no more; which it was.
+    /// Scrubs a disk until it leaves service, and returns its id.
     async fn scrub_disk(&self, store: Store, source: &dyn ColumnSource) -> DiskId {
         let (disk, clock) = (store.disk_id(), &self.host.clock);
         let mut worked = Duration::ZERO;
@@ -119,7 +120,7 @@ impl DataNode {
             clock.sleep(self.scrub_delay(&store, worked)).await;
             let began = clock.now();
             if self.is_paused(WorkKind::Scrub, None) {
-                // what readers have found damaged is healed all the same
+                // Damage that readers find is repaired even while the scrub is paused.
                 self.heal_disk(&store, source).await;
             } else {
                 self.scrub_step(&store, source).await;
@@ -145,7 +146,7 @@ impl DataNode {
         if is_fast { usual.min(FAST_DELAY_MIN.max(3 * worked)) } else { usual }
     }
 
-    /// `true`: it was the last one of a pass.
+    /// Verifies and repairs for one step. Returns whether the pass has ended.
     async fn scrub_step(&self, store: &Store, source: &dyn ColumnSource) -> bool {
         let disk = store.disk_id().to_string();
         let step = store.scrub_step(STEP_BYTES).await;
@@ -166,8 +167,8 @@ impl DataNode {
         step.is_pass_end
     }
 
-    /// Goes on while the damage gets less: steps may be half a minute apart, and what is damaged has no margin to wait with. It
-    /// rests as long as it has worked, because clients want the disk, too.
+    /// Repairs for as long as the damage decreases, because the next step may be half a minute
+    /// away. Uses at most half of the disk's time.
     pub(crate) async fn heal_disk(&self, store: &Store, source: &dyn ColumnSource) {
         let clock = &self.host.clock;
         loop {
@@ -199,7 +200,7 @@ impl DataNode {
                     if let HealError::Others { from, .. } = error {
                         self.healing(store, |healing| healing.in_vain.insert(key, from));
                     }
-                    // it is tried with each step, and people are told once
+                    // Every step retries, so log only the first failure.
                     if missed.is_none() {
                         tracing::warn!(disk = %store.disk_id(), extent = %key.extent, slot = key.slot.0, %error, "cannot repair damaged shard; will retry");
                     }
@@ -208,8 +209,8 @@ impl DataNode {
         }
     }
 
-    /// Some of the damaged shards: those behind the ones that were tried last, then from the beginning again. What nobody can
-    /// heal stays listed, and must not keep the others from it.
+    /// The next damaged shards in round-robin order, so that unrepairable ones do not starve the
+    /// others.
     fn next_to_heal(&self, store: &Store) -> Vec<ShardKey> {
         let damaged: Vec<ShardKey> =
             store.damaged_shards().into_iter().map(|(key, _)| key).collect();
@@ -231,7 +232,8 @@ impl DataNode {
     }
 }
 
-/// Metrics of a disk. While the scrub is paused they change too: what is known grows older, and readers find damage.
+/// Updates a disk's scrub metrics. They change even while the scrub is paused: the age grows, and
+/// readers find damage.
 fn tell_progress(store: &Store) {
     let (disk, progress) = (store.disk_id().to_string(), store.scrub_progress());
     #[expect(clippy::cast_precision_loss, reason = "a gauge is for people")]
@@ -242,20 +244,20 @@ fn tell_progress(store: &Store) {
     }
 }
 
-/// From one step to the next: so long that all of `used` is verified within the cycle.
+/// The step interval at which `used` bytes are verified within the cycle.
 fn pause(cycle: Duration, used: u64) -> Duration {
     let steps = u32::try_from(used.div_ceil(STEP_BYTES)).unwrap_or(u32::MAX).max(1);
     (cycle / steps).clamp(STEP_EVERY_MIN, STEP_EVERY_MAX)
 }
 
-/// How long a disk rests behind a step that took so long: until the next one is due, but as long as the step, because clients want it,
-/// too. One that is too slow for its cycle does not keep it, and rests for the whole pause.
+/// The delay after a step that took `worked`: until the next step is due, but at least as long as
+/// the step, up to `pause`, to leave time for clients. A disk that is too slow overruns its cycle.
 fn rest(pause: Duration, worked: Duration) -> Duration {
     pause.saturating_sub(worked).max(worked.min(pause))
 }
 
-/// Puts the shard again: the store replaces what is damaged, and compares what is not. `missed`: from there on others could not
-/// make it good the last time.
+/// Writes a shard again. The store replaces a damaged record and only compares an intact one.
+/// `missed` is the offset at which the previous attempt failed.
 async fn heal(
     store: &Store,
     meta: ShardMeta,
@@ -270,7 +272,7 @@ async fn heal(
         return Ok(store.mend_small(meta, bytes).await?);
     }
     let block = |from: u64| from..(from + BLOCK_BYTES).min(meta.length);
-    // before room is taken for it
+    // Try the failed block before reserving space.
     if let Some(from) = missed.filter(|&from| from < meta.length) {
         drop(of_others(source, column, block(from)).await?);
     }
@@ -285,8 +287,8 @@ async fn heal(
     Ok(())
 }
 
-/// What others cannot give may be whole here: they may be damaged in other blocks. This disk comes last, because it may take seconds
-/// to say that it cannot read a sector, and serves nobody meanwhile.
+/// Reconstructs a block, or else reads it locally, because the disks may be damaged in different
+/// blocks. The local disk comes last: a bad sector can stall it for seconds.
 async fn good_block(
     store: &Store,
     key: ShardKey,

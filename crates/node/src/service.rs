@@ -1,4 +1,5 @@
-//! What a data node answers over gRPC.
+//! The gRPC service of a data node: pings with disk status, garbage collection, audit queries and
+//! slot listings.
 
 use crate::collect::CollectError;
 use crate::{DataNode, GarbageJudge};
@@ -15,7 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
-/// Answers for a data node.
+/// Implements the gRPC service for a [`DataNode`].
 #[derive(Clone)]
 pub struct DataService {
     node: Arc<DataNode>,
@@ -33,7 +34,7 @@ impl DataService {
         Self { node, judge }
     }
 
-    /// Those that are served, and those that are out: nothing is to be written to these.
+    /// The status of the disks in service, and of those that are out and must not be written to.
     fn disks(&self) -> Vec<DiskStatus> {
         let incoming = &self.node.incoming;
         let (work_bytes_per_second, move_per_mille) = {

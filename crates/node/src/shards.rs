@@ -1,4 +1,7 @@
-//! Shards over HTTP: PUT, and GET with ranges. They are deleted by `collect.rs` alone.
+//! The HTTP interface for shards: PUT, and GET with ranges. Deletions go through `collect.rs`.
+//!
+//! A PUT enters the gate, is validated against the cluster map, and is committed only if its length
+//! and CRC match the sender's (D1, R12).
 
 use crate::DataNode;
 use crate::courtesy::Awaited;
@@ -31,7 +34,7 @@ pub(crate) fn router(node: Arc<DataNode>) -> Router {
     Router::new().route(SHARD_ROUTE, axum::routing::get(get).put(put)).with_state(node)
 }
 
-/// A refusal, and what it says to people.
+/// A refusal and its message.
 #[derive(Debug)]
 struct Refused(ShardRefusal, String);
 
@@ -51,7 +54,8 @@ impl From<StoreError> for Refused {
             StoreError::TooLong => ShardRefusal::BadBody,
             StoreError::Full => ShardRefusal::Full,
             StoreError::NotWritable | StoreError::Closed => ShardRefusal::NotWritable,
-            // also a busy one: if it were said to take no writes, the cluster would empty it after a minute
+            // Includes `Busy`. If it were reported as not writable, the cluster would drain the
+            // disk after a minute.
             _ => ShardRefusal::Io,
         };
         Self(refusal, error.to_string())
@@ -76,7 +80,7 @@ async fn put(
     let facts: ShardFacts = head.uri.query().unwrap_or_default().parse()?;
     let store = store(&node, &path)?;
     let at = SlotPlace { disk: path.disk, group: facts.pg, slot: path.slot };
-    // from here until it has ended, whoever acknowledges a newer epoch waits for it
+    // Until this write ends, the acknowledgement of a newer epoch waits for it.
     let open = Arc::new(node.gate.enter(at, facts.pg_epoch).await);
     judge(&node, at, &facts, &head.headers)?;
     open.accept();
@@ -92,7 +96,7 @@ async fn put(
     };
     let patience = stripe_patience(facts.profile);
     let incoming = Incoming::new(node.host.clock.clone(), patience, body, expected, open);
-    // the class goes by what was announced: a shard that ends early stays where its room is
+    // The declared length decides the class, even if the shard ends early.
     let Stored { crc, length, came } = if facts.length < SMALL_SHARD_BYTES_END {
         put_small(&store, meta, incoming).await?
     } else {
@@ -104,7 +108,7 @@ async fn put(
     Ok((StatusCode::OK, [(CRC_HEADER, format_crc(crc))]).into_response())
 }
 
-/// What a disk that is out has is unknown: that is its failure, and no answer about the shard.
+/// A disk that is out of service yields an I/O error, because its content is unknown.
 fn store(node: &DataNode, path: &ShardPath) -> Result<Store, Refused> {
     let disk = path.disk;
     node.store(disk).ok_or_else(|| match node.why_out(disk) {
@@ -115,7 +119,7 @@ fn store(node: &DataNode, path: &ShardPath) -> Result<Store, Refused> {
     })
 }
 
-/// What can be said before the body comes.
+/// Validates a PUT before its body is read.
 fn judge(
     node: &DataNode,
     at: SlotPlace,
@@ -123,7 +127,7 @@ fn judge(
     headers: &HeaderMap,
 ) -> Result<(), Refused> {
     if node.map_epoch() == Epoch(0) {
-        // what it acknowledged before it was started anew is in a map that it does not have yet
+        // Without a map, the node cannot know which epochs it acknowledged before the restart.
         let text = "this node has not received the cluster map yet".to_owned();
         return Err(Refused(ShardRefusal::StaleEpoch, text));
     }
@@ -134,12 +138,12 @@ fn judge(
         return Err(Refused(ShardRefusal::StaleEpoch, text));
     }
     if node.is_lost(at.disk) {
-        // it is back, and nobody reads it any more: whoever writes there has a map from before it was declared dead
+        // The disk is back but no longer read. The sender's map predates its death.
         let text = format!("disk {} is lost", at.disk);
         return Err(Refused(ShardRefusal::StaleEpoch, text));
     }
     if node.is_struck_off(facts.pg) {
-        // whoever writes there has a map of long ago, and nobody would find it
+        // The sender's map is stale, and no reader would find the shard.
         let text = format!("{} no longer exists", facts.pg);
         return Err(Refused(ShardRefusal::StaleEpoch, text));
     }
@@ -166,11 +170,11 @@ fn crc_of(headers: &HeaderMap) -> Result<Option<u32>, Refused> {
     Ok(Some(parse_crc(text)?))
 }
 
-/// What was stored.
+/// The result of a PUT.
 struct Stored {
     crc: u32,
     length: u64,
-    /// When all of it had come: from then on its sender waits for the disk alone.
+    /// When the last byte arrived. After that the sender waits only for the disk.
     came: Monotonic,
 }
 
@@ -226,12 +230,12 @@ async fn put_large(
     Ok(Stored { crc, length, came })
 }
 
-/// How long a body may send nothing in the middle of a cell. Its gateway has all of that, or has lost its power without a word; and
-/// what has come of it lies in one of the frames that all large writes of the disk share.
+/// The idle timeout within a cell. The gateway has the whole cell, so a pause means that it has
+/// probably died. Meanwhile the partial cell holds one of the disk's shared frames.
 const CELL_PATIENCE: Duration = Duration::from_secs(30);
 
-/// The same between two cells, where a reservation is held and no frame. The next one comes when a whole stripe has, and that is as
-/// late as the slowest client makes it that a gateway serves.
+/// The idle timeout between cells, when the write holds a reservation but no frame. It allows for
+/// the slowest client that a gateway serves to send a whole stripe.
 fn stripe_patience(profile: Profile) -> Duration {
     let client = PaceLimits::default();
     let stripe_bytes = u64::from(profile.data) * u64::from(CELL_BYTES_MAX);
@@ -244,7 +248,7 @@ struct Incoming {
     /// See [`stripe_patience`].
     stripe_patience: Duration,
     body: Body,
-    /// Bytes that have come.
+    /// The bytes received.
     received: u64,
     expected: Option<u32>,
     in_trailer: bool,
@@ -262,15 +266,16 @@ impl Incoming {
         Self { clock, stripe_patience, body, received: 0, expected, in_trailer: false, open }
     }
 
-    /// How long it may send nothing now.
+    /// The current idle timeout.
     fn patience(&self) -> Duration {
-        // a shard that is sent whole has its checksum in the head: no client is waited for
+        // With the checksum in the header, the sender has the whole shard and waits for no client.
         let is_whole = self.expected.is_some();
         let is_between_cells = self.received.is_multiple_of(u64::from(CELL_BYTES_MAX));
         if is_between_cells && !is_whole { self.stripe_patience } else { CELL_PATIENCE }
     }
 
-    /// The next bytes; `None`: that was all.
+    /// The next bytes, or `None` at the end. Fails on a timeout, or if a newer epoch aborts the
+    /// write.
     async fn next(&mut self) -> Result<Option<Bytes>, Refused> {
         let patience = self.patience();
         let late = |_| {
@@ -306,8 +311,8 @@ impl Incoming {
         }
     }
 
-    /// Whether what came is what was sent. It may be shorter than announced only if a trailer says what it is: so ends
-    /// an extent that was sealed early.
+    /// Verifies the length and CRC. The body may be shorter than declared only if a trailer gives
+    /// its CRC, as for an extent that was sealed early.
     fn check(&self, announced: u64, came: u64, crc: u32) -> Result<(), Refused> {
         if came != announced && !self.in_trailer {
             let text = format!("received {came} bytes, expected {announced}");
@@ -378,7 +383,7 @@ async fn streamed(mut reader: ShardReader, caller_verifies: bool) -> Result<Resp
     Ok(response)
 }
 
-/// `bytes=a-b` or `bytes=a-`; the end is cut to the shard's.
+/// Parses `bytes=a-b` or `bytes=a-`, and clamps the end to the shard's length.
 fn parse_range(value: &HeaderValue, length: u64) -> Result<Range<u64>, Refused> {
     let bad = || Refused::from(BadShardRequest { what: "range" });
     let text = value.to_str().ok().and_then(|text| text.strip_prefix("bytes=")).ok_or_else(bad)?;

@@ -1,13 +1,14 @@
-//! How long a slot that moves here has waited: the root's leader lets a few others go before it, and people are told why.
+//! Detects a blocked move, so that the root leader can start a few others and the reason is logged.
 
 use ashlar_host::Monotonic;
 use std::time::Duration;
 
-/// So long nothing has come before a slot counts as one that has to wait: a disk or node that is busy answers sooner.
+/// A move counts as blocked after this long without progress. A busy disk or node responds sooner.
 const LONG: Duration = Duration::from_secs(10);
 
-/// Since when the rounds of a move have failed, and nothing has come. It is judged when a round fails, and not before: until then
-/// long shards may be on their way, which take longer, and the more so the more slots come at once.
+/// The time since which the rounds of a move have failed without copying a shard. It is evaluated
+/// only when a round fails, because a running round may be copying long shards, the more slowly the
+/// more slots move at once.
 #[derive(Debug, Default)]
 pub(crate) struct Wait {
     since: Option<Monotonic>,
@@ -15,12 +16,12 @@ pub(crate) struct Wait {
 }
 
 impl Wait {
-    /// Whether it had gone on for long when the last round failed.
+    /// Whether the move counted as blocked at its last failed round.
     pub(crate) fn is_long(&self) -> bool {
         self.is_long
     }
 
-    /// A round has failed. Whether people are to be told: once for each wait that is long.
+    /// Records a failed round. Returns `true` once, when the move becomes blocked.
     pub(crate) fn goes_on(&mut self, now: Monotonic) -> bool {
         let (since, was_long) = (*self.since.get_or_insert(now), self.is_long);
         self.is_long = now - since >= LONG;

@@ -1,32 +1,35 @@
-//! What belongs to where a slot moves, from the lists of the disks that have the group's shards; pure, so that the model
-//! of the tests judges by it too.
+//! Computes which shards the target of a move needs, from the listings of the group's disks. The
+//! functions are pure, so the model test uses them too.
 //!
-//! An extent that was acknowledged has k + 1 shards at least, so k on other slots than the one that moves. Any m of the
-//! k + m - 1 others leave k - 1 that are not asked: it is in one of the lists (`docs/adr/0012-how-a-slot-moves.md`).
-//! Where fewer than m others are left, all of them are asked: what has k shards left is on one of them.
+//! An acknowledged extent has at least k + 1 shards, so at least k outside the moving slot. Listing
+//! any m of the other k + m - 1 slots omits only k - 1, so one list has the extent
+//! (`docs/internals/data.md`). If fewer than m other disks survive, all must list, and any extent
+//! that still has k shards is in a list.
 //!
-//! Where the home is lost and fewer than k others are left, nobody can compute anything. An operator has accepted that, or the
-//! disks would not count as lost. The slot stays where it moves, with what has come there by then, so that its group goes on.
+//! If the slot's assigned disk is lost and fewer than k others survive, nothing can be
+//! reconstructed. An operator has accepted that by declaring the disks lost. The move then
+//! completes with the shards that the target has, so that the group can continue.
 
 use ashlar_types::{ExtentId, ListedShard, PlacementGroup, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What one disk lists, or why it does not.
+/// The shards that one disk lists, or the error.
 pub(crate) type Listing = Result<Vec<ListedShard>, String>;
 
 /// The lists of all disks of a group that are not lost, by slot.
 pub(crate) type Lists = BTreeMap<Slot, Listing>;
 
-/// A shard that belongs to the target.
+/// A shard that the target needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Wanted {
     pub(crate) shard: ListedShard,
     pub(crate) is_at_home: bool,
-    /// All disks of the group that are not lost have acknowledged: nothing more of it can come under an older epoch.
+    /// All surviving disks of the group have acknowledged the epoch, so no more shards of the
+    /// extent can arrive under an older one.
     pub(crate) is_settled: bool,
 }
 
-/// Too few disks have listed what they have.
+/// Too few disks have listed their shards.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("cannot list the shards on {missing} disks: {why}")]
 pub(crate) struct NotListed {
@@ -34,7 +37,8 @@ pub(crate) struct NotListed {
     why: String,
 }
 
-/// What belongs to the target of `slot`. `has_home`: the slot's home is not lost, so that its list is needed.
+/// The shards that the target of `slot` needs. With `has_home`, the assigned disk survives and its
+/// list is required.
 pub(crate) fn wanted(
     group: &PlacementGroup,
     slot: Slot,
@@ -46,7 +50,7 @@ pub(crate) fn wanted(
         .filter_map(|(of, list)| Some((*of, list.as_ref().ok()?)))
         .partition(|(of, _)| *of == slot);
     let left = lists.keys().filter(|of| **of != slot).count();
-    // what is passed over is told: so whoever is left says what that was
+    // Lost extents are reported, so without reconstruction every survivor must list its shards.
     let enough = match can_be_computed(group, has_home, left) {
         true => usize::from(group.profile.parity).min(left),
         false => left,
@@ -58,7 +62,7 @@ pub(crate) fn wanted(
     }
     let is_settled = lists.values().all(Result::is_ok);
     let mut wanted = BTreeMap::new();
-    // the home's word comes last, and stands
+    // The assigned disk's entries come last and take precedence.
     for (lists, is_at_home) in [(&others, false), (&home, true)] {
         for &shard in lists.iter().flat_map(|(_, list)| *list) {
             wanted.insert(shard.extent, Wanted { shard, is_at_home, is_settled });
@@ -67,12 +71,14 @@ pub(crate) fn wanted(
     Ok(wanted)
 }
 
-/// Whether a shard of a slot can be read from its home, or computed, where so many of the group's other disks are not lost.
+/// Whether a shard can be read from its assigned disk, or reconstructed from `others` surviving
+/// disks.
 pub(crate) fn can_be_computed(group: &PlacementGroup, has_home: bool, others: usize) -> bool {
     has_home || others >= usize::from(group.profile.data)
 }
 
-/// How much of it is not `here`, but for what nobody can bring or what was let go. What the home has must be the same.
+/// Counts the wanted shards that are neither `here` nor lost or deleted. A shard whose CRC differs
+/// from the assigned disk's counts as missing.
 pub(crate) fn count_missing(
     wanted: &BTreeMap<ExtentId, Wanted>,
     here: &BTreeMap<ExtentId, ListedShard>,
@@ -85,8 +91,8 @@ pub(crate) fn count_missing(
     wanted.values().filter(|wanted| !is_whole(wanted)).count()
 }
 
-/// What of that which nobody could bring is a loss. Not one is what was let go, nor what came by itself meanwhile: its
-/// writer had only begun to send it.
+/// The uncopied extents that are real losses: neither deleted, nor delivered since by a write that
+/// was in progress.
 pub(crate) fn losses(
     lost: &BTreeSet<ExtentId>,
     here: &BTreeMap<ExtentId, ListedShard>,
@@ -134,7 +140,7 @@ mod tests {
         for profile in [Profile::RS_4_2, Profile::RS_2_1, Profile::RS_1_2, Profile::RS_1_1] {
             let (width, parity) = (usize::from(profile.width()), usize::from(profile.parity));
             let needed = usize::from(profile.acks_min());
-            // every way to acknowledge an extent with the moving slot, and every choice of lists
+            // Every way to acknowledge an extent with the moving slot, and every choice of lists.
             for acked in (0_u32..1 << width).filter(|acked| acked & 1 == 1) {
                 if usize::try_from(acked.count_ones()).unwrap() < needed {
                     continue;
@@ -162,7 +168,7 @@ mod tests {
 
     #[test]
     fn where_few_others_are_left_all_of_them_must_list() {
-        // three copies: one is lost, another one moves
+        // Three copies: one is lost, and another moves.
         let group = group(Profile::RS_1_2);
         let mut lists = Lists::from([(Slot(0), list(&[1])), (Slot(1), away())]);
         assert!(wanted(&group, Slot(0), true, &lists).is_err());
