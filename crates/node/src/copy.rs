@@ -1,4 +1,4 @@
-//! Copies a slot that is moving to a disk of this node. See `docs/internals/data.md`.
+//! Copies a slot that is moving to a disk of this node. See `docs/adr/0012-how-a-slot-moves.md`.
 //!
 //! The *home* is the disk currently assigned to the slot, and the *target* is the disk that it
 //! moves to. The committed map alone determines the work, so a move can restart at any point. One

@@ -1,4 +1,5 @@
-//! Redirects a move whose target disk is read-only, hung or full. See `docs/internals/data.md`.
+//! Redirects a move whose target disk is read-only, hung or full. See
+//! `docs/adr/0012-how-a-slot-moves.md`.
 //!
 //! Writes since the start of the move went to the target and not to the slot's assigned disk, so
 //! the target cannot simply be abandoned (D4). This node forwards all its shards of the slot to the

@@ -18,7 +18,8 @@
 //! - **Removed group.** The map no longer shows the assignment, so the recorded departure decides.
 //! - **Restore from backup.** The restored map may assign slots to disks that no longer have them,
 //!   so an old copy may be the only one. Nothing is deleted until an operator releases the recovery
-//!   hold, which is checked with the root each time.
+//!   hold, which is checked with the root each time
+//!   (`docs/adr/0024-metadata-backup.md`).
 
 use crate::copy::{CopyError, MoveSource};
 use crate::gate::SlotPlace;

@@ -1,6 +1,6 @@
 //! Lists a slot for a move. The first page also acknowledges the move's epoch: the node waits until
 //! it has that epoch and all older writes have ended, so the list cannot miss one. See
-//! `docs/internals/data.md`.
+//! `docs/adr/0012-how-a-slot-moves.md`.
 
 use crate::DataNode;
 use crate::gate::SlotPlace;

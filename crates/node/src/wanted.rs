@@ -3,8 +3,8 @@
 //!
 //! An acknowledged extent has at least k + 1 shards, so at least k outside the moving slot. Listing
 //! any m of the other k + m - 1 slots omits only k - 1, so one list has the extent
-//! (`docs/internals/data.md`). If fewer than m other disks survive, all must list, and any extent
-//! that still has k shards is in a list.
+//! (`docs/adr/0012-how-a-slot-moves.md`). If fewer than m other disks survive, all must list, and
+//! any extent that still has k shards is in a list.
 //!
 //! If the slot's assigned disk is lost and fewer than k others survive, nothing can be
 //! reconstructed. An operator has accepted that by declaring the disks lost. The move then
