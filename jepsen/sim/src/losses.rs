@@ -1,5 +1,7 @@
-//! A disk that is lost, and the operator who replaces it: while other things strike, and afterwards, where that was not enough
-//! time. By itself a cluster would take half an hour to give the disk up.
+//! The operator's actions after a disk failure: replacing a lost disk and declaring disks dead.
+//!
+//! They run during the faults, and again afterwards if they did not finish. Without them the
+//! cluster would wait half an hour before it declares the disk dead.
 
 use crate::machines::{Machine, Process};
 use crate::world::{World, within};
@@ -13,19 +15,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// So long an operator waits for an answer.
+/// The timeout of an operator's request.
 const PATIENCE: Duration = Duration::from_secs(15);
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// A disk that is gone for good, and not replaced yet.
+/// A permanently lost disk that has not been replaced yet.
 #[derive(Debug, Clone)]
 pub(crate) struct Lost {
     pub(crate) disk: DiskId,
-    /// Where the new one is, on the same machine.
+    /// The directory of its replacement, on the same machine.
     pub(crate) place: PathBuf,
 }
 
-/// Asks a node to replace the disk that is lost. An error says why that is not done.
+/// Requests the replacement of the lost disk, if there is one, through the node at index `asked`.
 pub(crate) async fn replace(world: &World, asked: usize) -> Result<(), String> {
     let Some(Lost { disk, place }) = world.lost() else { return Ok(()) };
     let Process { host, life, address } = running(world, asked)?;
@@ -35,7 +37,7 @@ pub(crate) async fn replace(world: &World, asked: usize) -> Result<(), String> {
         disk_replace::replace(&member, disk, &place).await
     });
     match within(PATIENCE, replacing).await {
-        // the operator knows better: what is lost cannot be emptied
+        // A lost disk cannot be drained, so the cluster has mistaken an old image for it.
         Some(Ok(done)) if done.change.done && done.way_out == WayOut::Emptied => {
             Err("an older image of it was taken for the disk".to_owned())
         }
@@ -80,8 +82,8 @@ pub(crate) async fn await_rejoin(world: &World, timeout: Duration) -> Result<(),
     }
 }
 
-/// Ends what the operator had begun when the last thing struck, asking one node after the other. An error says why that took too
-/// long.
+/// Cancels all drains and replaces the lost disk, trying each node in turn. Returns the last error
+/// on timeout.
 pub(crate) async fn end(world: &World, patience: Duration) -> Result<(), String> {
     let began = Instant::now();
     let mut asked = 0;
@@ -98,7 +100,7 @@ pub(crate) async fn end(world: &World, patience: Duration) -> Result<(), String>
     }
 }
 
-/// Disks that were to be emptied are used again: without them a small cluster has no place for what was lost.
+/// Returns draining disks to service. A small cluster needs them as destinations for the rebuild.
 async fn use_drained(world: &World, asked: usize) -> Result<(), String> {
     let Process { life, .. } = running(world, asked)?;
     let client = world.client(asked).ok_or("the node that was asked has died")?;

@@ -1,4 +1,5 @@
-//! The machines of a run, and the nodes that live on them.
+//! The simulated machines of a run: their layout, their nodes' configuration, and the operations
+//! that boot, kill and damage them.
 
 use crate::options::{Fault, Feature, Options, Work};
 use anyhow::{Context, Result};
@@ -19,31 +20,32 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Three of the largest entries fit.
+/// Large enough for three of the largest log entries.
 const WAL_FILE_BYTES: u64 = 4 << 20;
 const LARGE_SEGMENT_BYTES: u64 = 8 << 20;
-/// Two of the longest small segments. The metadata keeps as much, so that a disk which shards have filled is soon short of room for it.
+/// Two of the largest small segments. The metadata has the same reserve, so that a disk filled with
+/// shards soon leaves it short of space too.
 const RESERVE_BYTES: u64 = 2 << 20;
-/// Machines stand in them by turns.
+/// The number of zones. Machines are assigned to them round-robin.
 pub(crate) const ZONES: usize = 3;
-/// The last part of the address of a machine that is a copy: there is one at a time.
+/// The last address byte of a cloned machine. There is at most one at a time.
 const COPY: u8 = 200;
 /// How many data nodes a run can add.
 const RESERVE_MACHINES: u8 = 3;
 /// Where a node that joins finds its token.
 const TOKEN: &str = "/token";
-/// How long a token is valid: no run takes so long.
+/// The lifetime of a join token, which exceeds that of any run.
 const TOKEN_VALID: Duration = Duration::from_secs(24 * 3600);
 
-/// A machine, and the node on it while it lives.
+/// A machine, with its node while that runs.
 pub(crate) struct Machine {
     pub(crate) host: SimHost,
     config: NodeConfig,
-    /// Whether its node belongs to the cluster: one that does not cannot start by itself.
+    /// Whether its node belongs to the cluster. Only members are started automatically.
     is_member: bool,
     /// The ID of its node, once that has started.
     id: Option<NodeId>,
-    /// How many places were made for new disks.
+    /// The number of directories created for new disks.
     places: usize,
     /// The process, from the beginning of its start.
     life: Option<(Host, Life)>,
@@ -51,7 +53,7 @@ pub(crate) struct Machine {
     node: Option<RunningNode>,
 }
 
-/// All of them.
+/// All machines of a cluster, and their network.
 pub(crate) struct Machines {
     pub(crate) fabric: Fabric,
     pub(crate) all: Vec<Machine>,
@@ -59,13 +61,13 @@ pub(crate) struct Machines {
     pub(crate) reserve: usize,
 }
 
-/// What a client needs of a gateway.
+/// A client's access to a gateway: its backend, and the process in which requests run.
 pub(crate) struct Door {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) life: Life,
 }
 
-/// A process that runs, for whoever works beside its node.
+/// A node's process, in which the simulator can run its own tasks.
 pub(crate) struct Process {
     pub(crate) host: Host,
     pub(crate) life: Life,
@@ -73,7 +75,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// A token from its node, with which another one may join.
+    /// Requests a join token from this process's node.
     pub(crate) async fn token(&self) -> Result<String> {
         let (host, address) = (self.host.clone(), self.address.clone());
         let asking =
@@ -95,7 +97,7 @@ pub(crate) fn root_key() -> RootKey {
 }
 
 impl Machines {
-    /// Machines with empty disks but for the root key that all nodes share.
+    /// Creates the machines. Their disks hold only the shared root key.
     pub(crate) fn lay_out(options: &Options) -> Result<Self> {
         Self::lay_out_on(Fabric::new(options.seed, options.weather), options)
     }
@@ -136,7 +138,8 @@ impl Machines {
     }
 }
 
-/// A node that joins the cluster of the founders. A spare holds metadata only, and a reserve machine has data disks.
+/// The configuration of a node that joins later. A spare holds only metadata, and a reserve machine
+/// has data disks.
 fn spare(options: &Options, id: u8, founding: &Founding) -> NodeConfig {
     let roles = match (id > options.nodes + options.spares, id.is_multiple_of(2)) {
         (false, _) => vec![Role::Meta],
@@ -262,7 +265,7 @@ impl Machine {
         self.host.address()
     }
 
-    /// This machine once more, with what an image of it has: it has another address, and takes itself for the same node.
+    /// A clone of this machine from `image`, with the same node identity and another address.
     pub(crate) fn copy(&self, fabric: &Fabric, image: &DiskImage, seed: u64) -> Self {
         let (address, mut config) = (address(COPY), self.config.clone());
         config.internal.listen = format!("{address}:7400");
@@ -272,7 +275,7 @@ impl Machine {
         Self::new(host, config, true)
     }
 
-    /// Whether a process is there, be it only starting.
+    /// Whether a process exists, even if its node is still starting.
     pub(crate) fn is_up(&self) -> bool {
         self.life.is_some()
     }
@@ -285,7 +288,7 @@ impl Machine {
         self.is_member = true;
     }
 
-    /// Switches the machine off for good.
+    /// Switches the machine off permanently.
     pub(crate) async fn retire(&mut self) {
         self.kill().await;
         self.is_member = false;
@@ -296,7 +299,7 @@ impl Machine {
         !self.is_member && self.id.is_some()
     }
 
-    /// The node, where it has started.
+    /// The node, once it has started.
     pub(crate) fn node(&self) -> Option<&RunningNode> {
         self.node.as_ref()
     }
@@ -305,26 +308,26 @@ impl Machine {
         self.life.as_ref().map(|(_, life)| life)
     }
 
-    /// Whether the disk has lost its power under the process that runs.
+    /// Whether the disk has lost power while the process still runs.
     pub(crate) fn is_dark(&self) -> bool {
         let usage = |host: &Host| host.disk.usage(Path::new("/"));
         self.life.as_ref().is_some_and(|(host, _)| usage(host).is_err())
     }
 
-    /// Its gateway, where it serves.
+    /// The machine's gateway, if it is running.
     pub(crate) fn door(&self) -> Option<Door> {
         let (_, life) = self.life.as_ref()?;
         let backend = self.node.as_ref()?.backend()?;
         Some(Door { backend: Arc::clone(backend), life: life.clone() })
     }
 
-    /// Lays a token where this machine's node looks for it.
+    /// Stores a join token where this machine's node expects it.
     pub(crate) fn keep_token(&self, token: &str) -> Result<()> {
         let disk: &dyn Disk = self.host.disk();
         Ok(disk.replace(Path::new(TOKEN), token.as_bytes())?)
     }
 
-    /// Starts the process; the node is there when [`Machine::started`] was told its end.
+    /// Starts the process. The caller passes the resulting node to [`Machine::started`].
     pub(crate) fn boot(&mut self) -> tokio::task::JoinHandle<Result<RunningNode>> {
         let (host, life) = self.host.boot();
         let starting = life.spawn(RunningNode::start(host.clone(), self.config.clone()));
@@ -337,7 +340,7 @@ impl Machine {
         self.node = Some(node);
     }
 
-    /// The process dies; what it has written stays.
+    /// Kills the process. Its writes are kept, even if unsynced.
     pub(crate) async fn kill(&mut self) {
         if let Some((_host, life)) = self.life.take() {
             self.host.kill(&life).await;
@@ -345,7 +348,7 @@ impl Machine {
         self.node = None;
     }
 
-    /// The power goes.
+    /// Cuts the power. `style` decides which unsynced writes survive.
     pub(crate) async fn cut(&mut self, style: CutStyle) {
         if let Some((_host, life)) = self.life.take() {
             self.host.cut_power(&life, style).await;
@@ -353,23 +356,23 @@ impl Machine {
         self.node = None;
     }
 
-    /// Ends the node in order.
+    /// Stops the node gracefully.
     pub(crate) async fn stop(&mut self) {
         let (Some(node), Some((_host, life))) = (self.node.take(), self.life.take()) else {
             return;
         };
-        // an error is a task that was dropped, which nobody does here
+        // The join fails only if the task is dropped, which cannot happen here.
         drop(life.spawn(node.stop()).await);
         self.host.kill(&life).await;
     }
 
-    /// What its process runs with, and where others reach it.
+    /// The machine's process, if it has one.
     pub(crate) fn process(&self) -> Option<Process> {
         let (host, life) = self.life.as_ref()?;
         Some(Process { host: host.clone(), life: life.clone(), address: self.config.address() })
     }
 
-    /// Its disks that are served, with their directories.
+    /// The disks that are in service, with their directories.
     pub(crate) fn served_disks(&self) -> Vec<(PathBuf, DiskId)> {
         let Some(data) = self.node.as_ref().and_then(RunningNode::data) else { return Vec::new() };
         let reports = data.disk_reports().into_iter();
@@ -377,7 +380,7 @@ impl Machine {
         served.filter_map(|report| Some((report.dir, report.disk?))).collect()
     }
 
-    /// Makes an empty directory where a new disk may be, and none has been.
+    /// Creates a fresh, empty directory for a new disk.
     pub(crate) fn make_place(&mut self) -> Result<PathBuf> {
         self.places += 1;
         let place = PathBuf::from(format!("/new-disk-{}", self.places));
@@ -385,7 +388,7 @@ impl Machine {
         Ok(place)
     }
 
-    /// From its next start on a directory is one of its disks. It may have been one before, of which the disk was lost.
+    /// Adds a disk directory for the next start, unless it is already configured.
     pub(crate) fn add_to_config(&mut self, disk: &Path) {
         let disks = &mut self.config.data.disks;
         if !disks.iter().any(|known| known == disk) {

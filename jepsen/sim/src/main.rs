@@ -39,7 +39,7 @@ use tokio::runtime::{Builder, RngSeed, Runtime};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-/// With the system's allocator a seventh of a run is spent in it. Nothing of a run depends on addresses.
+/// The system allocator would take a seventh of a run's time. No result depends on addresses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -52,24 +52,24 @@ const FOUND: u8 = 3;
 struct Args {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Decides everything.
+    /// The seed that determines the whole run.
     #[arg(long, required = true)]
     seed: Option<u64>,
     #[command(flatten)]
     selection: Selection,
-    /// Where the trace goes: the same seed, the same bytes.
+    /// Write the trace to this file. The same seed gives the same bytes.
     #[arg(long)]
     trace: Option<PathBuf>,
-    /// Where the history goes, which `ashlar-check` judges again, and writes for Jepsen's own checkers.
+    /// Write the history to this file, for `ashlar-check` to recheck or convert for Jepsen.
     #[arg(long)]
     history: Option<PathBuf>,
-    /// Prints what the nodes log, from this level on, with virtual time.
+    /// Print the nodes' logs at this level and above, with virtual time.
     #[arg(long)]
     log: Option<String>,
-    /// A planted bug: the disks lie about these syncs.
+    /// Plant a bug: the disks falsely report these syncs as done.
     #[arg(long)]
     lie: Option<About>,
-    /// A seeded bug, by its id in the catalogue (`jepsen/bugs`), in a build that has them.
+    /// Enable a seeded bug, by its id in `jepsen/bugs`. Needs a build with seeded bugs.
     #[arg(long)]
     bug: Option<String>,
 }
@@ -109,7 +109,7 @@ fn main() -> Result<ExitCode> {
     let seed = args.seed.context("--seed is required")?;
     let selection = args.selection.complete(seed);
     let options = selection.options(seed);
-    // first, because one that aborts or hangs says nothing more
+    // Print this first, in case the run aborts or hangs.
     println!("{options}\nthis run: {}\nas a scenario: --seed {seed}{selection}", this_run());
     let lie = args.lie.map(|about| match about {
         About::Wal => Lie("wal"),
@@ -142,7 +142,7 @@ fn runtime(seed: u64) -> std::io::Result<Runtime> {
         .build()
 }
 
-/// A panic anywhere is a finding, and nothing after it means anything.
+/// Treats any panic as a finding and exits, because later results would be meaningless.
 fn exit_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -152,7 +152,7 @@ fn exit_on_panic() {
     }));
 }
 
-/// The line that repeats it.
+/// The command line that repeats this run.
 fn this_run() -> String {
     std::env::args().collect::<Vec<_>>().join(" ")
 }
@@ -173,7 +173,7 @@ fn switch_on(id: &str) -> Result<()> {
     anyhow::bail!("{id}: this build has no seeded bugs; `cargo xtask bugs` makes one that has")
 }
 
-/// Prints what the nodes log.
+/// Prints the nodes' logs.
 fn print_log(level: &str) {
     tracing_subscriber::fmt().with_env_filter(level).with_timer(VirtualTime).init();
 }

@@ -1,9 +1,12 @@
-//! What strikes, and how it heals.
+//! The fault injectors. Each repeatedly draws a fault, applies it, and heals it.
 //!
-//! The atlas: kills, cuts, pauses and everything about the network and the clocks lose nothing that is promised, so they
-//! may strike together as they like. What destroys stored bytes (rot, lost disks, old images, stray writes) stays on one
-//! machine for the whole run, which is within every margin of the cluster. Only an older image of a whole node, in its place or
-//! beside it, wants all others to be well: its peers have to know better. And where all disks but one fail, nothing else strikes.
+//! Faults are combined so that the cluster must keep all its guarantees:
+//! - Kills, power cuts, pauses, and network and clock faults destroy no durable data, and overlap
+//!   freely.
+//! - Faults that destroy stored data (corruption, lost disks, old images, stray writes) hit only
+//!   one machine per run, which is within the cluster's fault tolerance.
+//! - An old image or clone of a whole node runs alone, because healthy peers must detect it. So
+//!   does the failure of all disks but one.
 
 mod images;
 mod operator;
@@ -30,21 +33,21 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long a cut may wait for its next write before it comes anyway.
+/// How long an armed power cut waits for its write before it happens anyway.
 const MID_WRITE_PATIENCE: Duration = Duration::from_secs(2);
-/// How long a disk may have nothing to sync, before it is no use to wait that a sync hangs.
+/// How long to wait for a sync that can be made to hang.
 const SYNC_PATIENCE: Duration = Duration::from_secs(2);
-/// What a full disk has left: the log's next file, the reserve of the shards, and hardly more.
+/// The free space of a full disk: the next log file, the shard reserve, and little more.
 const SPARE_BYTES: u64 = 7 << 20;
 const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// For so long a slow machine has its processor, between the times in which it has none.
+/// How long a slow machine runs between its pauses.
 const TURN: Duration = Duration::from_millis(5);
-/// In the path of each file of shards.
+/// Matches the path of every segment file.
 const SEGMENTS: &str = "/seg/";
-/// In that of each file of the metadata's log.
+/// Matches the path of every metadata log file.
 const LOG: &str = "/meta/wal/";
 
-/// Strikes and heals, one fault after another.
+/// Injects and heals one fault at a time.
 pub(crate) struct Nemesis {
     world: World,
     recorder: Recorder,
@@ -53,16 +56,16 @@ pub(crate) struct Nemesis {
     faults: Vec<Fault>,
 }
 
-/// What a fault works on.
+/// The category of a fault, which selects the injector that runs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Field {
-    /// It takes machines out of the world.
+    /// Takes exclusive control of machines.
     Machines,
-    /// It goes on while others take machines out.
+    /// Affects the network, clocks or disks, concurrently with the machine faults.
     Surroundings,
-    /// It asks the cluster for something.
+    /// Sends requests to the cluster.
     Cluster,
-    /// Clients do it by themselves.
+    /// Injected by the clients themselves.
     Clients,
 }
 
@@ -142,15 +145,15 @@ fn field(fault: Fault) -> Field {
     }
 }
 
-/// Makes a disk so large that so many bytes are free.
+/// Sets a disk's capacity so that `free_bytes` are free.
 fn leave_room(disk: &SimDisk, free_bytes: u64) {
-    // one that holds more than its capacity does not say how much
+    // An overfull disk does not report its true usage, so remove the limit first.
     disk.set_capacity(None);
     let used = disk.usage(Path::new("/")).map_or(0, |usage| usage.total_bytes - usage.free_bytes);
     disk.set_capacity(Some(used + free_bytes));
 }
 
-/// How many slots have their home on a disk, and do not leave it.
+/// The number of slots that are assigned to a disk and are not moving away.
 fn slots_of(map: &ClusterMap, disk: DiskId) -> usize {
     let stays = |group: &&PlacementGroup| {
         let home = |slot: Slot| group.homes.get(usize::from(slot.0)).copied();
@@ -164,7 +167,8 @@ fn pick<T>(from: &[T], drawn: u64) -> Option<&T> {
 }
 
 impl Nemesis {
-    /// Four work at once: two on machines, one on what lies between them and on how they behave, one on the cluster.
+    /// The four concurrent injectors: two for machines, one for their surroundings, one for the
+    /// cluster.
     pub(crate) fn all(world: &World, recorder: &Recorder, options: &Options) -> [Self; 4] {
         let parts = [
             (Field::Machines, 0x5555),
@@ -287,7 +291,7 @@ impl Nemesis {
             Fault::SplitMoving => {
                 aimed::split_moving(&self.world, &self.recorder, &self.options).await;
             }
-            // nobody's work here
+            // The clients inject this fault.
             Fault::HangUp => {}
             Fault::FullDisk => self.full_disk(index).await,
             Fault::LoseDisk => self.lose_disk().await,
@@ -338,7 +342,7 @@ impl Nemesis {
         tokio::time::sleep(self.dice.millis(first, last)).await;
     }
 
-    /// The end of a strike of which processes were to die.
+    /// Records the end of a fault that counts only if a process died.
     fn ended(&self, strike: Strike, at: u64, has_died: bool) {
         match has_died {
             true => self.recorder.healed(strike, at, "its tasks are dropped"),
@@ -398,14 +402,14 @@ impl Nemesis {
         while !is_dark() && tokio::time::Instant::now() < deadline {
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        // whoever works on the machine now does not know that its disk has no power, or will lose it
+        // Wait for other faults to release the machine: they do not know about the armed power cut.
         while self.world.look(index, |_| ()).is_none() {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         let at = self.recorder.now_us();
         let has_died = self.world.cut(index, style).await;
         if !has_died {
-            // it was down: its disk shall not go dark when somebody else starts it
+            // The machine was down. Disarm the cut, so that it does not hit the next start.
             self.world.look(index, |machine| machine.host.disk().cut_after(u64::MAX, style));
         }
         self.rest(0, 3_000).await;
@@ -449,7 +453,7 @@ impl Nemesis {
         self.divide("partition", kind, alone, passage).await;
     }
 
-    /// Whoever leads a range is alone, and may not have heard yet that it leads no more.
+    /// Isolates the leader of a range, which may still believe that it leads.
     async fn partition_leader(&self) {
         let leads = |index: &usize| {
             let status = |node: &RunningNode| node.meta().map(|meta| meta.status());
@@ -472,13 +476,13 @@ impl Nemesis {
         for (i, from) in all.iter().enumerate() {
             for (j, to) in all.iter().enumerate().filter(|(j, _)| *j != i) {
                 let is_closed = match kind {
-                    // one alone
+                    // One machine is isolated.
                     0 => i == alone || j == alone,
-                    // one hears nobody
+                    // One machine receives nothing.
                     1 => j == alone,
-                    // two halves, and one that sees both
+                    // Two halves, and a bridge that reaches both.
                     2 => i != bridge && j != bridge && (i < half) != (j < half),
-                    // a ring: each sees its neighbours
+                    // A ring: each machine reaches only its neighbours.
                     _ => (i + 1) % all.len() != j && (j + 1) % all.len() != i,
                 };
                 if is_closed {
@@ -487,7 +491,7 @@ impl Nemesis {
                 }
             }
         }
-        // as long where none is: so a seed keeps its run
+        // Wait even if no link was closed, so that existing seeds keep their timing.
         self.rest(300, 10_000).await;
         self.world.fabric().heal();
         if closed == 0 {
@@ -528,7 +532,7 @@ impl Nemesis {
         self.recorder.healed(strike, at, "calls take their time");
     }
 
-    /// One sync hangs, or a few that begin at the same moment; those who do not wait for it go on.
+    /// Hangs one sync, or a few simultaneous ones. Tasks that do not wait for it continue.
     async fn hanging_disk(&self, index: usize) {
         let strike = self.recorder.strike("hanging-disk", Self::name(index));
         let hangs = self.dice.millis(1_000, 6_000);
@@ -573,8 +577,8 @@ impl Nemesis {
         }
     }
 
-    /// Some writes of shards say that they are done, and are not, or lie elsewhere in their file. Always on the same
-    /// machine.
+    /// Makes a few shard writes report success although they are lost or misdirected. Always on the
+    /// same machine.
     async fn stray_writes(&self) {
         let index = self.options.sufferer();
         let trouble = match self.dice.below(2) {
@@ -587,7 +591,7 @@ impl Nemesis {
         self.go_wrong("stray-write", index, going_wrong, (500, 5_000)).await;
     }
 
-    /// Reads of shards fail for a while, or one of the log, which ends a node.
+    /// Fails shard reads for a while, or one log read, which is fatal to the node.
     async fn read_errors(&self, index: usize) {
         let trouble = Trouble::Error(io::ErrorKind::Other);
         let operation = Operation::Read;
@@ -599,7 +603,7 @@ impl Nemesis {
         self.go_wrong("read-errors", index, going_wrong, (300, 4_000)).await;
     }
 
-    /// Writes of shards fail for a while, or one of the log, which ends a node.
+    /// Fails shard writes for a while, or one log write, which is fatal to the node.
     async fn write_errors(&self, index: usize) {
         let trouble = match self.dice.below(2) {
             0 => Trouble::Short,
@@ -611,13 +615,14 @@ impl Nemesis {
             _ => WentWrong::always(operation, trouble).on(SEGMENTS),
         };
         if self.go_wrong("write-errors", index, going_wrong, (300, 4_000)).await {
-            // a disk that has failed a write takes none until its node begins anew
+            // A disk that has failed a write accepts none until its node restarts.
             self.world.kill(index).await;
             self.world.start(index).await;
         }
     }
 
-    /// Until the next boot of the machine at the latest. Whether anything went wrong.
+    /// Injects a disk fault for `first` to `last` milliseconds, or until the machine reboots.
+    /// Returns whether any operation was hit.
     async fn go_wrong(
         &self,
         name: &str,
@@ -647,14 +652,14 @@ impl Nemesis {
         let arm = |machine: &Machine| {
             machine.node().map(|_| machine.host.disk().fail_sync_after(good)).is_some()
         };
-        // a node that is down does not start on a disk that cannot sync, and nobody promises that it does
+        // Skip a node that is down: starting on a disk that cannot sync is not guaranteed.
         if self.world.look(index, arm) != Some(true) {
             return;
         }
         let strike = self.recorder.strike("failed-sync", Self::name(index));
         let at = self.recorder.now_us();
         self.rest(500, 5_000).await;
-        // a log that has failed ends its process
+        // A failed log is fatal to the process.
         let has_died = self.world.kill(index).await;
         self.world.start(index).await;
         self.ended(strike, at, has_died);
@@ -685,7 +690,8 @@ impl Nemesis {
         self.recorder.healed(strike, at, "its disk has hardly more room than its reserve");
     }
 
-    /// One disk at a time: the next one begins when the last is used again, or for good instead of it.
+    /// Drains a random disk after cancelling any earlier drain. Usually cancels this one too after
+    /// a while.
     async fn drain(&self, index: usize) {
         let Some((client, _)) = self.asked(index) else { return };
         let map = client.map();
@@ -712,7 +718,7 @@ impl Nemesis {
         self.recorder.healed(strike, at, &format!("{} of its {before} slots move", before - left));
     }
 
-    /// Any key that is in use may become the first one of a range.
+    /// Splits a range at a random key of the workload.
     async fn split(&self, index: usize) {
         let Some((client, life)) = self.asked(index) else { return };
         let key = format!("key-{:02}", self.dice.below(self.options.keys));
@@ -731,7 +737,7 @@ impl Nemesis {
         }
     }
 
-    /// The first range that can be merged, from any on.
+    /// Merges the first range that allows it, searching from a random position.
     async fn merge(&self, index: usize) {
         let Some((client, life)) = self.asked(index) else { return };
         let first = self.dice.index(16);
@@ -754,7 +760,7 @@ impl Nemesis {
         }
     }
 
-    /// Any replica, to any node that has none of the range; sometimes a move is given up instead.
+    /// Moves a random replica to a node without one, or cancels the range's running move.
     async fn move_replica(&self, index: usize) {
         let Some((client, life)) = self.asked(index) else { return };
         let (range, from, to) = (self.dice.u64(), self.dice.u64(), self.dice.u64());
@@ -788,7 +794,7 @@ impl Nemesis {
         }
     }
 
-    /// Any other voter of any range, as its leader judges it.
+    /// Requests a leadership transfer of a random range to another voter. Its leader may refuse.
     async fn hand_over(&self, index: usize) {
         let Some((client, life)) = self.asked(index) else { return };
         let (range, heir) = (self.dice.u64(), self.dice.u64());
@@ -810,8 +816,8 @@ impl Nemesis {
         }
     }
 
-    /// Away for longer than it takes to be lost, where that is not very long. A machine without metadata may be drawn: then
-    /// it is only away.
+    /// Kills a node until it counts as lost, if that timeout is at most 10 s. For a machine without
+    /// metadata this is only an outage.
     async fn lose_node(&self, index: usize) {
         let lost_after = self.options.node_lost_after_seconds.min(10);
         let strike = self.recorder.strike("lose-node", Self::name(index));
@@ -826,7 +832,8 @@ impl Nemesis {
         self.tell_root(RootOp::SetDiskState { disk, state }).await;
     }
 
-    /// Asks whichever node serves, until one of them says yes or the faults are over, or the root refuses it.
+    /// Sends a command through random nodes until the root accepts or refuses it, or the faults
+    /// end.
     async fn tell_root(&self, op: RootOp) {
         while !self.world.is_safety_over() {
             let index = self.dice.index(self.world.count());
@@ -841,7 +848,7 @@ impl Nemesis {
         }
     }
 
-    /// What the cluster calls the node of a machine, where it runs.
+    /// The id of a machine's node, if it runs.
     fn node(&self, index: usize) -> Option<NodeId> {
         let node = |machine: &Machine| machine.node().map(RunningNode::node);
         self.world.look(index, node).flatten()
@@ -851,7 +858,7 @@ impl Nemesis {
         self.world.client(index).zip(self.life(index))
     }
 
-    /// Always the same machine, and the one of the other rot.
+    /// Corrupts all shards of the machine that takes the run's data loss.
     async fn rot_all(&self) {
         let index = self.options.sufferer();
         let strike = self.recorder.strike("rot-all", Self::name(index));
@@ -864,7 +871,7 @@ impl Nemesis {
         }
     }
 
-    /// Flips bytes of files. Always of the same machine.
+    /// Flips a few bytes in `files` of the machine that takes the run's data loss.
     async fn rot(&self, name: &str, files: fn(&Machine) -> Vec<PathBuf>) {
         let index = self.options.sufferer();
         let strike = self.recorder.strike(name, Self::name(index));
@@ -873,7 +880,8 @@ impl Nemesis {
             let place = self.dice.u64();
             let flip = |machine: &Machine| {
                 let files = files(machine);
-                // behind the header page, where records lie; a byte beyond the end is none
+                // Skip the header page to hit records. A flip beyond the end of the file does
+                // nothing.
                 let offset = 4096 + (place >> 32) % (256 << 10);
                 machine.host.disk().flip(pick(&files, place)?, offset).ok()
             };

@@ -6,136 +6,136 @@ use md5::{Digest as _, Md5};
 use std::fmt;
 use std::time::Duration;
 
-/// What may strike. A run knows some of them, and draws among these.
+/// A kind of fault. Each run enables a subset, from which its injectors draw.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Fault {
-    /// A process is killed: what it has written stays.
+    /// A process is killed. Its writes are kept.
     Kill,
     /// One machine loses its power.
     PowerOne,
-    /// Some machines do, at the same moment.
+    /// Some machines lose power at the same moment.
     PowerSome,
-    /// All machines do.
+    /// All machines lose power.
     PowerAll,
     /// A machine loses its power in the middle of its next writes.
     PowerMidWrite,
-    /// A process stands still.
+    /// A process is paused.
     Pause,
-    /// Machines do not hear some others.
+    /// Some links between machines are cut.
     Partition,
     /// Messages are late, lost, or break their connections.
     Storm,
-    /// A disk takes its time.
+    /// A disk is slow.
     SlowDisk,
     /// Clients open objects, and read them much later.
     SlowReader,
-    /// Clients list all the time.
+    /// Clients list the bucket continuously.
     Lister,
     /// Clients create the same objects at the same moments.
     Racers,
-    /// Clients go away in the middle of a request.
+    /// Clients disconnect in the middle of a request.
     HangUp,
-    /// All that one machine has stored of shards rots at once.
+    /// All shards of one machine are corrupted at once.
     RotAll,
     /// A machine loses its power as soon as it has voted.
     CutVoter,
-    /// A machine loses its power, and its map the last batch.
+    /// A power cut loses the last batch of a node's key-value store.
     CutMap,
-    /// Whoever has just written a snapshot is killed, while its range goes on.
+    /// A node is killed right after writing a snapshot of a busy range.
     KillBuilder,
-    /// Whoever has just been filled by a snapshot is killed.
+    /// A node is killed right after installing a snapshot.
     KillFilled,
-    /// The same, but it loses its power.
+    /// A node loses power right after installing a snapshot.
     CutFilled,
-    /// All others of a range die, and come back to its leader, which has commands in its log.
+    /// All followers of a range die, and return to a leader with uncommitted commands.
     LoneLeader,
-    /// All others of a range die, and have another leader when the old one comes back with commands in its log.
+    /// All followers of a range die, then replace a leader that has uncommitted commands.
     LateLeader,
     /// The logs of all voters end in half a batch, one after another.
     TearTails,
-    /// A move of replicas is given up when they have moved, and then nobody hears anybody.
+    /// A replica move is cancelled after it took effect, and then all nodes are partitioned.
     GiveUpMove,
-    /// Whoever leads a range is killed while it cannot get rid of another one, which has ended, and whose keys it is to take.
+    /// A leader is killed during a merge, while it cannot remove the merged range's replica.
     KillHeir,
     /// All disks but one fail to sync shards.
     LoneDisk,
-    /// All machines lose their power, and once more right behind the first write that follows.
+    /// All machines lose power, and again right after the next write.
     CutTwice,
-    /// The same as with `RotAll`, where long objects lie there that nobody overwrites.
+    /// Like `RotAll`, with large objects that are never overwritten.
     RotKept,
     /// The inline limit drops for a while, so that inline content moves to the data disks.
     MoveInline,
-    /// Garbage has to wait for a read, and meanwhile slots move, and its range is asked to end.
+    /// Garbage waits for a read while slots move and a merge of its range is requested.
     WaitingGarbage,
-    /// A range is to split while two of its three replicas change places.
+    /// A range splits while two of its three replicas move.
     SplitMoving,
     /// A sync fails; the process is restarted later.
     FailedSync,
     /// A wall clock jumps.
     ClockJump,
-    /// Stored shards of one machine rot.
+    /// A few shard bytes of one machine are corrupted.
     Rot,
-    /// The log of that machine rots.
+    /// A few log bytes of the same machine are corrupted.
     RotLog,
-    /// A disk has no more room for a while.
+    /// A disk is full for a while.
     FullDisk,
-    /// An operator lets a disk be emptied, and mostly uses it again later: slots move meanwhile.
+    /// An operator drains a disk, and usually cancels the drain later.
     Drain,
     /// All slots of a disk move to another one at once, while clients write.
     MoveSlots,
-    /// Slots come back to a disk just when it drops what it has left of them.
+    /// Slots return to a disk just when it is due to drop their old shards.
     ReturnSlots,
-    /// An operator lets a range be split.
+    /// An operator splits a range.
     Split,
-    /// An operator lets an empty range end, whose keys its neighbour takes.
+    /// An operator merges a small range into its neighbour.
     Merge,
-    /// An operator lets a replica of a range move to another node, or gives a move up.
+    /// An operator moves a replica to another node, or cancels a move.
     MoveReplica,
-    /// A machine of the metadata is away for so long that others take over what it held; then it comes back.
+    /// A metadata node is offline until its replicas are replaced, and then returns.
     LoseNode,
-    /// A data disk is gone for good, or empty, when its machine comes back; an operator replaces it.
+    /// A data disk is missing or empty after a restart, and an operator replaces it.
     LoseDisk,
     /// The disks of a machine are declared dead while it is off. It returns before, during or after their rebuild.
     DeadDisks,
-    /// For a while an older image of a data disk stands in its place.
+    /// A data disk is temporarily replaced by an old image of itself.
     OldDisk,
-    /// For a while a copy of another machine's data disk does.
+    /// A data disk is temporarily replaced by a copy of another machine's disk.
     ForeignDisk,
-    /// For a while a whole machine is an older image of itself.
+    /// A whole machine is temporarily replaced by an old image of itself.
     OldNode,
     /// The metadata of a machine is wiped while it is down.
     WipeMeta,
-    /// Writes of shards are lost, or go elsewhere, and the disk says that all is well.
+    /// Shard writes are lost or misdirected, but reported as successful.
     StrayWrite,
     /// Reads fail.
     ReadErrors,
     /// More clients than a gateway has memory for.
     Overload,
-    /// An operator lets a node be emptied of disks and ranges, and uses it again later.
+    /// An operator drains a node's disks and replicas, and later cancels the drain.
     DrainNode,
-    /// An operator limits what the bucket may hold, and takes that back later.
+    /// An operator sets a quota on the bucket, and later removes it.
     Quota,
     /// An operator saves the metadata, and checks the backup.
     Backup,
-    /// The nodes that join do so while other things strike, not before.
+    /// Spare nodes join during the faults instead of before them.
     JoinNode,
-    /// A machine takes turns that code hardly ever takes (`Random::rarely`).
+    /// A machine takes rarely used code paths (`Random::rarely`).
     RareTurns,
-    /// Whoever leads a range does not hear the others, nor they it.
+    /// The leader of a range is isolated.
     PartitionLeader,
     /// All machines of a zone lose their power at the same moment.
     PowerZone,
-    /// Another voter is to lead a range.
+    /// The leadership of a range is transferred to another voter.
     HandOver,
-    /// Two disks of a machine have changed places when it comes back.
+    /// Two disks of a machine swap mount points during a restart.
     SwapDisks,
-    /// For a while a copy of a machine is there beside it, at another address.
+    /// A clone of a machine temporarily runs at another address.
     CloneNode,
     /// Writes fail, or stop half-way.
     WriteErrors,
-    /// A call to a disk takes seconds, and whoever waits for it stands still.
+    /// A sync hangs for seconds.
     HangingDisk,
-    /// A machine has hardly any processor: whatever it does takes many times as long.
+    /// A machine is starved of CPU time.
     SlowNode,
     /// An access key is revoked while a node is cut off.
     Revoke,
@@ -165,12 +165,12 @@ impl Fault {
         )
     }
 
-    /// Whether it waits for snapshots each time that it strikes.
+    /// Whether the fault waits for a snapshot each time it runs.
     fn needs_snapshots(&self) -> bool {
         matches!(self, Self::KillHeir | Self::KillBuilder | Self::KillFilled | Self::CutFilled)
     }
 
-    /// Whether shards may be missing afterwards that others of their extents make up for.
+    /// Whether the fault can destroy shards, which must then be rebuilt from the others.
     pub(crate) fn costs_shards(&self) -> bool {
         match self {
             Self::Rot
@@ -248,7 +248,7 @@ impl Fault {
     }
 }
 
-/// What some clients do beside those that read and write objects.
+/// A workload that runs in addition to the basic reads and writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Work {
     /// They upload objects in parts, complete them more than once, or abort.
@@ -342,7 +342,7 @@ impl Part {
 /// Separates the generator of the spare nodes from that of the other topology.
 const SPARES: u64 = 0x05ba_4e50;
 
-/// What product code takes rarely, by the names that it has there.
+/// The names under which the product calls `Random::rarely`.
 const RARE_TURNS: [&str; 11] = [
     "answer-lost",
     "audit-short-batch",
@@ -366,9 +366,9 @@ pub(crate) struct Options {
     pub(crate) nodes: u8,
     pub(crate) disks: usize,
     pub(crate) voters: u8,
-    /// Nodes that join before anything strikes, with the role meta and no other.
+    /// Metadata-only nodes that join before the faults, or during them with `JoinNode`.
     pub(crate) spares: u8,
-    /// A node that is silent for so long is lost to the metadata.
+    /// A metadata node that is unreachable for this long counts as lost.
     pub(crate) node_lost_after_seconds: u64,
     pub(crate) ranges: u64,
     pub(crate) gateways: u8,
@@ -382,12 +382,12 @@ pub(crate) struct Options {
     pub(crate) faults: Vec<Fault>,
     pub(crate) work: Vec<Work>,
     pub(crate) features: Vec<Feature>,
-    /// Before the audit the power of all machines is cut, and nothing un-synced survives.
+    /// Whether all machines lose power, and all unsynced writes, before the final checks.
     pub(crate) last_cut: bool,
     pub(crate) weather: Weather,
 }
 
-/// Draws. The order of draws is part of what a seed means.
+/// A seeded random generator. Changing the order of draws changes the run that a seed produces.
 pub(crate) struct Dice(SeededRandom);
 
 impl Dice {
@@ -484,23 +484,25 @@ impl Options {
             self.snapshot_log_bytes = 32 << 10;
         }
         if faults.contains(&Fault::MoveSlots) || faults.contains(&Fault::ReturnSlots) {
-            // two disks of one zone share a slot of each group, and every slot of the one has a place on the other
+            // Two disks then share a zone and one slot of each group, so each can take all of the
+            // other's slots.
             (self.nodes, self.disks, self.voters) = (4, 1, 3);
         }
         if faults.contains(&Fault::CutTwice) {
-            // the name of a file that is used again is synced in another way: so none is full soon
+            // A reused file is synced differently, so keep segments from filling up soon.
             self.small_segment_bytes = 1 << 20;
         }
         if faults.contains(&Fault::RotKept) {
-            // it waits until all is healed
+            // The fault waits for the scrub to repair everything.
             self.scrub_cycle_seconds = 10;
         }
         if faults.contains(&Fault::WaitingGarbage) {
-            // slots move from one disk of a node to the other, and what is left over is judged where no cut comes last
+            // Slots move between the two disks of a node, and D3 is checked only without a last
+            // power cut.
             (self.disks, self.last_cut) = (2, false);
         }
         if faults.contains(&Fault::SplitMoving) {
-            // two of three replicas move at once, to nodes that have none
+            // Two of three replicas move at once, to nodes that have none.
             (self.voters, self.spares) = (3, 2);
         }
         if faults.contains(&Fault::PartialPartitions) || faults.contains(&Fault::NodeFailures) {
@@ -515,9 +517,9 @@ impl Options {
             self.enable(Feature::KeptMaps);
         }
         if faults.contains(&Fault::GiveUpMove) {
-            // all replicas of a range but one have another node to go to
+            // All replicas of a range but one need a node to move to.
             (self.voters, self.spares) = (3, 2);
-            // who starts again has forgotten that it was to leave
+            // A restarted replica forgets that it was about to remove itself.
             self.last_cut = false;
         }
     }
@@ -564,7 +566,7 @@ impl Options {
         }
     }
 
-    /// Everything as it is, but for these.
+    /// Removes these parts, and keeps the topology.
     pub(crate) fn without(&mut self, parts: &[Part]) {
         self.faults.retain(|fault| !parts.contains(&Part::Fault(*fault)));
         self.work.retain(|work| !parts.contains(&Part::Work(*work)));
@@ -586,14 +588,14 @@ impl Options {
         }
     }
 
-    /// The machine on which stored bytes are destroyed: always the same one, so that no more is ever lost than every margin
-    /// allows.
+    /// The index of the victim machine. Only its stored data is ever destroyed, so that the damage
+    /// stays within the cluster's fault tolerance.
     pub(crate) fn sufferer(&self) -> usize {
         let machines = usize::from(self.nodes + self.spares);
         usize::try_from(self.seed).unwrap_or_default() % machines
     }
 
-    /// What is to strike, by the names under which it is counted.
+    /// The names of the parts and rare code paths that this run should exercise.
     pub(crate) fn strikes(&self) -> Vec<String> {
         let mut all = self.names();
         if self.faults.contains(&Fault::RareTurns) {
@@ -611,7 +613,7 @@ impl Options {
     }
 }
 
-/// All that is drawn, so that a reader of a run need not know what its seed means.
+/// Prints all drawn values, so that a run can be understood without decoding its seed.
 impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

@@ -1,4 +1,7 @@
-//! What clients did and saw, what struck, and what was found: the history of a run, which is also its trace.
+//! Records a run: client operations, faults, findings and notes.
+//!
+//! Operations and faults form the history that the checkers read. With the notes they form the
+//! trace, which must be identical for the same seed.
 
 use crate::options::Part;
 use ashlar_check::{Action, Event, Fault, History, Kind, Why};
@@ -8,18 +11,18 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// A promise that was broken in a way that no history shows.
+/// A violation of a guarantee that the clients' history does not show.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// The name of the promise.
+    /// The label of the guarantee, such as `D1`.
     pub(crate) invariant: &'static str,
     pub(crate) what: String,
 }
 
-/// A fault that was invoked, and has not ended.
+/// A fault in progress, with its operation number.
 pub(crate) type Strike = (u64, Fault);
 
-/// Keeps it all. A clone is the same one.
+/// The record of one run. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Recorder(Arc<Inner>);
 
@@ -36,7 +39,7 @@ struct Told {
     /// Lengths of the values that were written.
     lengths: BTreeMap<u64, usize>,
     next_value: u64,
-    /// Facts beside the history that must repeat too.
+    /// Trace lines outside the history. They must be deterministic too.
     notes: Vec<String>,
     /// How often each part without events of its own took effect.
     effects: BTreeMap<String, usize>,
@@ -72,7 +75,7 @@ impl Recorder {
         self.0.told.lock()
     }
 
-    /// A value that was never written, of this length.
+    /// Allocates a new value, and records its length.
     pub(crate) fn new_value(&self, length: usize) -> u64 {
         let mut told = self.told();
         told.next_value += 1;
@@ -85,7 +88,7 @@ impl Recorder {
         self.told().lengths.get(&value).copied()
     }
 
-    /// The newest value; all from 1 on were given out.
+    /// The newest value. Values are allocated consecutively from 1.
     pub(crate) fn values(&self) -> u64 {
         self.told().next_value
     }
@@ -113,14 +116,14 @@ impl Recorder {
         self.told().events.push(Event { at_us, operation, kind, client, gateway, why, action });
     }
 
-    /// A fault strikes now.
+    /// Records the start of a fault.
     pub(crate) fn strike(&self, fault: &str, target: String) -> Strike {
         let fault = Fault { fault: fault.to_owned(), target, under_load: true, ..Fault::default() };
         (self.invoke(0, None, &Action::Fault(fault.clone())), fault)
     }
 
-    /// It is over, and was there since that moment, as `evidence` says. It bit as soon as a client was at work: where none
-    /// ever was, it has shown nothing.
+    /// Records the end of a fault that has been in effect since `since_us`, as `evidence`
+    /// describes. It counts as missed unless a client operation overlapped it.
     pub(crate) fn healed(&self, strike: Strike, since_us: u64, evidence: &str) {
         let Some(bit_at_us) = self.first_at_work(since_us) else {
             return self.missed(strike, "no client was at work");
@@ -130,7 +133,7 @@ impl Recorder {
         self.end(operation, 0, None, Action::Fault(fault), End::OK);
     }
 
-    /// The first moment from `since_us` on, and until now, at which an operation of a client was in flight.
+    /// The first time at or after `since_us` at which a client operation was in flight.
     fn first_at_work(&self, since_us: u64) -> Option<u64> {
         let (told, mut in_flight) = (self.told(), 0_u64);
         for event in told.events.iter().filter(|event| event.action.is_of_client()) {
@@ -145,13 +148,13 @@ impl Recorder {
         (in_flight > 0).then_some(since_us)
     }
 
-    /// It was to strike, and did not: the history does not tell of it.
+    /// Removes a fault that had no effect from the history, and notes why.
     pub(crate) fn missed(&self, (operation, fault): Strike, why: &str) {
         self.told().events.retain(|event| event.operation != operation);
         self.note(&format!("{} of {} did not strike: {why}", fault.fault, fault.target));
     }
 
-    /// Found again and again, it is one finding.
+    /// Records a finding, unless an identical one exists.
     pub(crate) fn find(&self, invariant: &'static str, what: String) {
         let (mut told, finding) = (self.told(), Finding { invariant, what });
         if !told.findings.contains(&finding) {
@@ -159,7 +162,7 @@ impl Recorder {
         }
     }
 
-    /// A fact that is no operation, for the trace.
+    /// Adds a line to the trace.
     pub(crate) fn note(&self, what: &str) {
         let line = format!("{} {what}", self.now_us());
         self.told().notes.push(line);

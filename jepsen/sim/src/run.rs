@@ -1,4 +1,8 @@
-//! One run, from empty disks to the verdict: safety under faults, healing, liveness, audit, an orderly end.
+//! One run, from empty disks to the verdict.
+//!
+//! The run bootstraps a cluster and starts the *safety phase*, in which clients work under faults.
+//! It then heals all faults, checks that the cluster recovers, reads all data back, checks the
+//! internal invariants, and stops the nodes gracefully.
 
 use crate::client::{Client, Etags, bucket, lifecycle};
 use crate::invariants::{Seen, arrived, d1, d3, d4, d7, l1, r4, watch, whole};
@@ -30,33 +34,34 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
 /// How long a read may fail when all nodes serve again.
 const READ_MAX: Duration = Duration::from_secs(30);
-/// How long the orderly end of a node may take.
+/// How long the graceful stop of a node may take.
 const STOP_MAX: Duration = Duration::from_secs(60);
 
-/// What a run came to.
+/// The result of a run.
 pub(crate) struct Outcome {
     pub(crate) report: Report,
     pub(crate) findings: Vec<Finding>,
     pub(crate) trace: String,
     pub(crate) history: History,
-    /// How often each fault has struck, each rare turn was taken, and what nodes do by themselves was seen; 0: it was to, and
-    /// never did.
+    /// How often each fault, rare code path and background action occurred. 0 marks one that was
+    /// enabled but never took effect.
     pub(crate) struck: BTreeMap<String, usize>,
     pub(crate) virtual_time: Duration,
 }
 
 impl Outcome {
-    /// Whether nothing was found. An availability that cannot be judged is no finding of a simulation.
+    /// Whether the run passed. Inconclusive availability results do not fail a simulation.
     pub(crate) fn is_good(&self) -> bool {
         self.findings.is_empty() && self.report.verdict == Verdict::Pass
     }
 }
 
-/// A lie that the disks tell during the whole run: a planted bug, to prove that its kind is found.
+/// A planted bug: the disks falsely report syncs in this directory as done. It proves that the
+/// checks detect such bugs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Lie(pub(crate) &'static str);
 
-/// Runs.
+/// Runs one simulation.
 pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
     let began = Instant::now();
     let recorder = Recorder::begin();
@@ -147,7 +152,7 @@ fn crashes(recorder: &Recorder, options: &Options) -> usize {
     faults.values().sum::<usize>() + usize::from(options.last_cut)
 }
 
-/// Those of all machines together.
+/// How often each rare code path was taken, over all machines.
 fn turns_taken(world: &World) -> BTreeMap<String, usize> {
     let mut all = BTreeMap::new();
     for (turn, count) in (0..world.count()).flat_map(|index| world.hardware(index).odds.taken()) {
@@ -188,7 +193,8 @@ async fn create_buckets(world: &World, options: Options) -> Result<()> {
     Ok(())
 }
 
-/// Not before all nodes have told what they know.
+/// Retries a request while the cluster is unavailable, as it is for newer features until all nodes
+/// have reported their versions.
 pub(crate) async fn once_supported<F: Future<Output = Result<(), Failure>>>(
     request: impl Fn() -> F,
 ) -> Result<(), Failure> {
@@ -205,7 +211,7 @@ pub(crate) async fn once_supported<F: Future<Output = Result<(), Failure>>>(
     }
 }
 
-/// Clients work while the nemeses strike.
+/// The safety phase: runs the clients and the fault injectors together.
 async fn safety(
     world: &World,
     recorder: &Recorder,
@@ -228,13 +234,13 @@ async fn safety(
     tokio::time::sleep(options.safety).await;
     world.end_safety();
     for task in tasks {
-        // a panic ends the process
+        // A panic has already ended the process.
         drop(task.await);
     }
     Ok(watching.await?)
 }
 
-/// The numbers of the clients that do something beside what the others do.
+/// The numbers of a workload's clients.
 fn hands(work: Work) -> Range<u64> {
     match work {
         Work::Uploads => 20..21,
@@ -271,7 +277,7 @@ pub(crate) async fn heal(world: &World, options: &Options) {
     world.start_all().await;
 }
 
-/// Whoever has not joined while other things struck does so now.
+/// Joins the nodes that did not join during the faults.
 async fn all_join(world: &World) -> Result<()> {
     let began = Instant::now();
     while let Some(outsider) = world.outsider() {
@@ -284,7 +290,8 @@ async fn all_join(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// What has rotted in a log is met when a new leader reads it, which may be long after the last fault: its node has failed then.
+/// Restarts failed nodes until `is_over` is set. A node can fail long after the last fault, when it
+/// becomes leader and reads a corrupt part of its log.
 pub(crate) async fn supervise(world: World, is_over: Arc<AtomicBool>) {
     while !is_over.load(Ordering::Relaxed) {
         for index in 0..world.count() {
@@ -294,7 +301,7 @@ pub(crate) async fn supervise(world: World, is_over: Arc<AtomicBool>) {
     }
 }
 
-/// Every key, through every gateway, and the list of all. Once something is found, nothing else is waited for.
+/// Lists and reads every key through every gateway. After a finding, failed reads are not retried.
 async fn audit(recorder: &Recorder, auditor: &mut Client, options: &Options) {
     let mut patience = READ_MAX;
     for gateway in 0..usize::from(options.gateways) {
@@ -322,7 +329,7 @@ async fn audit(recorder: &Recorder, auditor: &mut Client, options: &Options) {
     }
 }
 
-/// Whether something can be done within a time: that which redundancy may need to be whole again.
+/// Retries `work` until it succeeds or the timeout expires, which gives repairs time to finish.
 async fn in_time(patience: Duration, mut work: impl AsyncFnMut() -> bool) -> bool {
     let began = Instant::now();
     while !work().await {

@@ -1,12 +1,13 @@
-//! The clocks of the machine stand still for this process.
+//! Freezes the real clocks of this process, to keep runs deterministic.
 //!
-//! Our own code asks `host` for the time; libraries ask the machine. h2 forgets a stream a real second after it was reset, and
-//! answers what still comes for it otherwise from then on: so a run depended on how fast its processor was. The standard
-//! library reads all clocks by the C function `clock_gettime`, and the linker prefers ours.
+//! Our code takes the time from `host`, but libraries read the system clock. For example, h2
+//! forgets a reset stream after one real second and then treats late frames differently, so a run
+//! would depend on CPU speed. The standard library reads all clocks through the C function
+//! `clock_gettime`, and the linker prefers the definition here.
 
 use std::ffi::{c_int, c_long};
 
-/// What every clock says, in seconds: 2026-01-01.
+/// The value of every clock, in seconds: 2026-01-01.
 const MOMENT: c_long = 1_767_225_600;
 
 /// `struct timespec` where `time_t` is a `long`.
@@ -17,7 +18,7 @@ struct Timespec {
 }
 
 #[expect(unsafe_code, reason = "it takes the place of a function of the C library")]
-// SAFETY: it has the signature of that function, whose callers pass room for one `timespec`.
+// SAFETY: the signature matches the C function, whose callers pass space for one `timespec`.
 #[unsafe(no_mangle)]
 extern "C" fn clock_gettime(_clock: c_int, time: &mut std::mem::MaybeUninit<Timespec>) -> c_int {
     time.write(Timespec { seconds: MOMENT, nanoseconds: 0 });

@@ -1,7 +1,8 @@
-//! The machines as clients, nemeses and the run share them.
+//! The simulated cluster, as clients, fault injectors and the run share it.
 //!
-//! The mutex is held for moments only: a fault takes its machine out, works on it, and puts it back, so that nobody
-//! else does anything to it meanwhile.
+//! Each machine's mutex is held only briefly. A fault that needs a machine for longer *takes* it
+//! out of its slot and gives it back afterwards. Meanwhile other users find the slot empty and skip
+//! it.
 
 use crate::client::bucket;
 use crate::client::lifecycle::Expectation;
@@ -23,11 +24,11 @@ use tokio::sync::RwLock;
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::Instant;
 
-/// How long a node may take from its boot to the end of its start: no node waits for another one there.
+/// The timeout of a node's start, which never waits for other nodes.
 const START_PATIENCE: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// A clone is the same world.
+/// A shared handle to the cluster.
 #[derive(Clone)]
 pub(crate) struct World(Arc<Inner>);
 
@@ -46,15 +47,15 @@ struct Inner {
     safety_is_over: AtomicBool,
     /// Whether the bucket had a quota at any time.
     had_quota: AtomicBool,
-    /// A disk that waits for an operator: there is one at a time.
+    /// The lost disk that awaits replacement. There is at most one at a time.
     lost: Mutex<Option<Lost>>,
-    /// Held by whatever strikes, so that somebody can wait until nothing does.
+    /// Every fault holds this lock. One that must run alone takes it for writing.
     strikes: RwLock<()>,
     expectations: Mutex<Vec<Expectation>>,
 }
 
-/// What of a machine behaves in one way or another whoever works on it: a fault that begins or ends while its node
-/// starts is not lost.
+/// The controls of a machine's disk, clock and rare code paths. They stay accessible while the
+/// machine is taken, so a fault can begin or end during a node's start.
 pub(crate) struct Hardware {
     pub(crate) disk: SimDisk,
     pub(crate) conduct: DiskConduct,
@@ -176,7 +177,7 @@ impl World {
         self.0.had_quota.load(Ordering::Relaxed)
     }
 
-    /// Takes back a quota that the bucket may have, asking one gateway after the other. `false`: none did it in time.
+    /// Removes the bucket's quota, trying each node in turn. `false` on timeout.
     pub(crate) async fn lift_quota(&self, patience: Duration) -> bool {
         let began = Instant::now();
         while began.elapsed() < patience {
@@ -220,17 +221,17 @@ impl World {
         self.0.machines[index].lock()
     }
 
-    /// Looks at a machine; `None`: somebody works on it.
+    /// Inspects a machine. `None` if it is taken.
     pub(crate) fn look<T>(&self, index: usize, look: impl FnOnce(&Machine) -> T) -> Option<T> {
         self.place(index).as_ref().map(look)
     }
 
-    /// What of a machine is there whoever works on it.
+    /// A machine's hardware controls, available even while it is taken.
     pub(crate) fn hardware(&self, index: usize) -> &Hardware {
         &self.0.hardware[index]
     }
 
-    /// A gateway's door, where it serves.
+    /// Access to a machine's gateway, if it is running.
     pub(crate) fn door(&self, index: usize) -> Option<Door> {
         let mut door = self.look(index, Machine::door).flatten()?;
         if let Some(routing) = &*self.0.routing.lock() {
@@ -244,7 +245,7 @@ impl World {
         *self.0.routing.lock() = Some(routing);
     }
 
-    /// The client that a node's own duties use, where it serves.
+    /// The cluster client of a node's background workers, if the node is running.
     pub(crate) fn client(&self, index: usize) -> Option<Client> {
         let client = |node: &RunningNode| node.client().clone();
         self.look(index, |machine| machine.node().map(client)).flatten()
@@ -262,7 +263,7 @@ impl World {
         self.look(index, running).flatten()
     }
 
-    /// Takes a machine out of the world, until it is given back: nobody asks, starts or ends it meanwhile.
+    /// Takes exclusive control of a machine until it is given back. `None` if it is already taken.
     pub(crate) fn take(&self, index: usize) -> Option<Machine> {
         self.place(index).take()
     }
@@ -271,15 +272,15 @@ impl World {
         *self.place(index) = Some(machine);
     }
 
-    /// Boots a machine whose process is down, and waits until it has started. A node that cannot start is a finding,
-    /// unless its power went meanwhile.
+    /// Boots a machine that is down, and waits for its node. A failed start is a finding, unless
+    /// the power was cut meanwhile.
     pub(crate) async fn start(&self, index: usize) {
         let Some(mut machine) = self.take(index) else { return };
         self.start_held(index, &mut machine).await;
         self.give_back(index, machine);
     }
 
-    /// The same, for a machine that was taken.
+    /// Like [`Self::start`], for a machine that the caller has taken.
     pub(crate) async fn start_held(&self, index: usize, machine: &mut Machine) {
         if machine.is_up() || !machine.is_member() {
             return;
@@ -298,7 +299,7 @@ impl World {
         }
     }
 
-    /// Boots a machine that was taken, and that may refuse to start; why it has not.
+    /// Boots a taken machine, and returns the reason if it does not start. Records no finding.
     pub(crate) async fn try_start(
         &self,
         index: usize,
@@ -313,7 +314,8 @@ impl World {
         Ok(())
     }
 
-    /// `None`: that takes too long. The time that its disk takes does not count: nobody promises a start on a slow one.
+    /// Waits for a start. `None` on timeout. Disk time is excluded, because a timely start on a
+    /// slow disk is not guaranteed.
     async fn until_started<T>(
         &self,
         index: usize,
@@ -342,7 +344,7 @@ impl World {
         futures::future::join_all((0..count).map(|index| self.start(index))).await;
     }
 
-    /// Lets a machine's node become a member, admitted by that of another one.
+    /// Joins a machine's node to the cluster, with a token from the node at index `through`.
     pub(crate) async fn join(&self, index: usize, through: usize) -> Result<()> {
         let process = self.look(through, Machine::process).flatten();
         let token = process.context("the node that is to admit it is down")?.token().await?;
@@ -353,7 +355,7 @@ impl World {
         };
         match joined {
             Ok(()) => machine.has_joined(),
-            // it asks with another token then
+            // The next attempt uses a new token.
             Err(_) => machine.kill().await,
         }
         self.give_back(index, machine);
@@ -366,7 +368,7 @@ impl World {
         (0..self.count()).find(|&index| self.look(index, is_outside) == Some(true))
     }
 
-    /// Whether a process died of it: not where none runs, nor where somebody works on the machine.
+    /// Kills a machine's process. Returns `false` if it had none or is taken.
     pub(crate) async fn kill(&self, index: usize) -> bool {
         let Some(mut machine) = self.take(index) else { return false };
         let was_up = machine.is_up();
@@ -375,7 +377,7 @@ impl World {
         was_up
     }
 
-    /// The same, when the power goes.
+    /// Like [`Self::kill`], but cuts the power.
     pub(crate) async fn cut(&self, index: usize, style: CutStyle) -> bool {
         let Some(mut machine) = self.take(index) else { return false };
         let was_up = machine.is_up();
@@ -384,7 +386,7 @@ impl World {
         was_up
     }
 
-    /// What a supervisor does: a node that has failed for good is ended and started anew.
+    /// Restarts a node that has failed fatally, as a process supervisor would.
     pub(crate) async fn restart_failed(&self, index: usize) {
         let has_failed =
             |machine: &Machine| machine.node().and_then(RunningNode::failure).is_some();
@@ -394,19 +396,19 @@ impl World {
         }
     }
 
-    /// Ends a node in order.
+    /// Stops a node gracefully.
     pub(crate) async fn stop(&self, index: usize) {
         let Some(mut machine) = self.take(index) else { return };
         machine.stop().await;
         self.give_back(index, machine);
     }
 
-    /// Whether all nodes say that they are ready.
+    /// Fails unless all nodes report that they are ready.
     pub(crate) async fn all_ready(&self) -> Result<()> {
         self.first_ready(self.count()).await
     }
 
-    /// Whether the first nodes do.
+    /// Fails unless the first `count` nodes report that they are ready.
     pub(crate) async fn first_ready(&self, count: usize) -> Result<()> {
         for index in (0..count).filter(|&index| !self.has_left(index)) {
             let state = self.look(index, |machine| machine.node().map(RunningNode::not_ready));
@@ -420,7 +422,7 @@ impl World {
     }
 }
 
-/// What a task of a node came to; `None`: the node has died, or it takes too long, and is given up.
+/// The result of a node's task. `None` if the node dies, or on timeout, which aborts the task.
 pub(crate) async fn within<T>(patience: Duration, mut task: JoinHandle<T>) -> Option<T> {
     match tokio::time::timeout(patience, &mut task).await {
         Ok(ended) => ended.ok(),

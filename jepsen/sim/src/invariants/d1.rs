@@ -1,8 +1,9 @@
-//! D1 (`docs/internals/invariants.md`): the shards of an extent are what its code makes of each other, on every disk.
+//! D1 (`docs/internals/invariants.md`): the shards of each extent are consistent with its erasure
+//! code.
 //!
-//! Every shard that a disk lists is read, and computed from others of its extent: the two are the same bytes. So parity
-//! that is wrong, or was never computed, is found before a disk is lost that it would have to stand for. What cannot be
-//! read, or has too few others, is somebody else's finding.
+//! Every listed shard is read, recomputed from the other shards of its extent, and compared. This
+//! finds wrong or uncomputed parity before a disk failure needs it. Shards that cannot be read or
+//! recomputed are left to other checks.
 
 use crate::machines::Door;
 use crate::record::Recorder;
@@ -13,14 +14,14 @@ use std::collections::BTreeMap;
 
 const PAGE: u32 = 1_000;
 
-/// What a check has met.
+/// The results of a check.
 #[derive(Debug, Default)]
 struct Met {
-    /// Shards that are what the others make of them.
+    /// Shards that equal their recomputed content.
     fitting: u64,
     /// Shards that could not be compared.
     unknown: u64,
-    /// Those that are something else.
+    /// A description of each shard that differs.
     other: Vec<String>,
 }
 

@@ -1,12 +1,12 @@
-//! D2 (`docs/internals/invariants.md`): nobody deletes a shard that committed metadata names. So no object is gone for good in the end: what
-//! faults cost stays within every margin.
+//! D2 (`docs/internals/invariants.md`): no shard that committed metadata references is deleted.
 //!
-//! What goes while somebody still reads it is met by slow readers (`aimed`).
+//! The injected faults stay within the cluster's fault tolerance, so the final audit must find no
+//! lost object. Deletion during an open read is tested by the slow readers in `aimed`.
 
 use crate::record::Recorder;
 use ashlar::audit::AuditReport;
 
-/// Judges what an audit has found.
+/// Records a finding for each lost object in the report.
 pub(crate) fn judge(recorder: &Recorder, report: &AuditReport) {
     for object in &report.lost {
         recorder.find("D2", format!("{} is gone for good", object.key));

@@ -1,7 +1,7 @@
-//! D3 (`docs/internals/invariants.md`): what nothing names is gone within a bounded time.
+//! D3 (`docs/internals/invariants.md`): unreferenced data is deleted within a bounded time.
 //!
-//! It is judged where no process died and all could speak with each other: then nobody has left anything to the end of a
-//! session, and all that is ever written is either named or collected.
+//! This is checked only in runs without crashes or partitions. There no orphan has to wait for the
+//! end of a session, so every written extent must be referenced or collected.
 
 use crate::aimed::is_calm;
 use crate::invariants::d4::audited;
@@ -11,11 +11,11 @@ use crate::world::World;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A collector that had to wait looks again after a minute at most.
+/// Allows for two rounds of a collector that has backed off to a minute.
 const GONE_WITHIN: Duration = Duration::from_secs(130);
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// Waits until all of it is gone.
+/// Waits until an audit finds no garbage, unreferenced extents or stray shards.
 pub(crate) async fn check(world: &World, recorder: &Recorder, options: &Options) {
     if options.last_cut || !is_calm(options) {
         return;

@@ -1,7 +1,8 @@
-//! D4 (`docs/internals/invariants.md`): in the end the cluster's own audit finds no shard gone that its records name.
+//! D4 (`docs/internals/invariants.md`): the final audit finds every shard that the metadata lists
+//! as present.
 //!
-//! Where shards have rotted, or a disk was lost, there may be some, of which the others make up for each: there only what D2
-//! says counts.
+//! Runs that corrupt shards or lose disks may legitimately lack some. They are checked only against
+//! D2.
 
 use crate::invariants::d2;
 use crate::options::{Fault, Options};
@@ -11,11 +12,11 @@ use ashlar::audit::AuditReport;
 use ashlar::node::RunningNode;
 use std::time::Duration;
 
-/// A pass that meets a range without a leader has no result.
+/// An audit fails while a range has no leader, so it is retried this often.
 const PASSES_MAX: usize = 20;
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// Lets a node do a pass, and judges what it has found: by D2, too.
+/// Runs an audit, and checks its report against D2 and D4.
 pub(crate) async fn check(world: &World, recorder: &Recorder, options: &Options) {
     for pass in 0..PASSES_MAX {
         if let Some(report) = audited(world, pass % world.count()).await {
@@ -27,7 +28,7 @@ pub(crate) async fn check(world: &World, recorder: &Recorder, options: &Options)
     recorder.find("L1", format!("{PASSES_MAX} audits have no result"));
 }
 
-/// What an audit of this node finds; `None`: it has no result now.
+/// Runs an audit on one node. `None` if the node is down or the audit fails.
 pub(crate) async fn audited(world: &World, index: usize) -> Option<AuditReport> {
     let auditor = |node: &RunningNode| node.auditor().clone();
     let parts = |machine: &crate::machines::Machine| {

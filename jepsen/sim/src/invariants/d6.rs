@@ -1,15 +1,16 @@
-//! D6 (`docs/internals/invariants.md`): never two shards of an extent on one disk; and at most m of them on one node, or in one zone, where the
-//! cluster has enough.
+//! D6 (`docs/internals/invariants.md`): no disk has two shards of an extent, and no node or zone
+//! has more than m, provided that the cluster is large enough.
 //!
-//! A simulated one has: three zones, and a node for each shard of an extent. But where disks are emptied, lost or full, the
-//! others take what they have; so the second half is judged where none is.
+//! A simulated cluster is: it has three zones and a node for each shard. The remaining disks take
+//! over from drained, lost or full ones, so the second rule is checked only in runs without such
+//! faults.
 
 use crate::options::{Fault, Options};
 use crate::record::Recorder;
 use crate::world::World;
 use std::collections::BTreeMap;
 
-/// Whether every disk goes on taking shards, and none is new.
+/// Whether a fault leaves the set of usable disks unchanged.
 fn keeps_disks(fault: &Fault) -> bool {
     matches!(
         fault,
@@ -59,7 +60,7 @@ fn keeps_disks(fault: &Fault) -> bool {
     )
 }
 
-/// Judges every group by the map that the first node has.
+/// Checks every group in the first node's map.
 pub(crate) fn check(world: &World, recorder: &Recorder, options: &Options) {
     let Some(map) = world.client(0).map(|client| client.map()) else { return };
     let (map, is_settled) = (&*map, options.faults.iter().all(keeps_disks));
@@ -68,7 +69,7 @@ pub(crate) fn check(world: &World, recorder: &Recorder, options: &Options) {
         if most(homes().chain(group.moving.map(|(_, to)| to))) > 1 {
             recorder.find("D6", format!("two shards on one disk: {group:?}"));
         }
-        // where a slot moves to may well be beside its home
+        // Move destinations are not counted: one may be on the same node as its source.
         let nodes = || homes().filter_map(|disk| map.node_of(disk));
         let together = most(nodes().map(|node| node.id)).max(most(nodes().map(|node| &node.zone)));
         let parity = usize::from(group.profile.parity);
@@ -78,7 +79,7 @@ pub(crate) fn check(world: &World, recorder: &Recorder, options: &Options) {
     }
 }
 
-/// How many are in one place, where most are.
+/// The number of occurrences of the most frequent value.
 fn most<T: Ord>(places: impl Iterator<Item = T>) -> usize {
     let mut counts = BTreeMap::new();
     for place in places {

@@ -1,17 +1,20 @@
-//! D7 and R4 (`docs/internals/invariants.md`): in the end the sums of every replica are those of its rows. Hashes that replicas tell are kept
-//! up by difference: a row that was changed past apply would differ, and nobody would tell.
+//! D7 and R4 (`docs/internals/invariants.md`): the usage counters and state hash of every replica
+//! match its rows.
+//!
+//! Both are maintained incrementally, so only a recount detects a row that was changed outside
+//! apply.
 
 use crate::record::Recorder;
 use crate::world::World;
 use ashlar::node::RunningNode;
 
-/// Visits every row of every replica.
+/// Recounts every replica.
 pub(crate) fn check(world: &World, recorder: &Recorder) {
     let rows: u64 = (0..world.count()).map(|index| check_node(world, recorder, index)).sum();
     recorder.note(&format!("{rows} rows of all replicas were counted"));
 }
 
-/// Visits those of one node; gives how many there are. Each range is counted as it is at one moment, whoever writes meanwhile.
+/// Recounts the replicas of one node, each from a consistent snapshot. Returns the number of rows.
 pub(crate) fn check_node(world: &World, recorder: &Recorder, index: usize) -> u64 {
     let recount = |node: &RunningNode| node.meta().map(|meta| meta.recount());
     let counted = match world.look(index, |machine| machine.node().and_then(recount)).flatten() {

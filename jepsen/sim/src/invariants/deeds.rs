@@ -1,5 +1,7 @@
-//! What nodes do by themselves while faults strike, counted. It is no promise, and nothing is found here: but a simulation in which
-//! no segment is ever compacted and no snapshot taken shows nothing of either, and a sweep says so.
+//! Counts the compactions and snapshots that nodes perform during the faults.
+//!
+//! This measures coverage and produces no findings. A sweep reports it, because runs without a
+//! compaction or snapshot do not test them.
 
 use super::Standing;
 use crate::world::World;
@@ -7,19 +9,19 @@ use ashlar::node::RunningNode;
 use ashlar_types::{DiskId, RangeId};
 use std::collections::BTreeMap;
 
-/// How often it was seen, and what is compared at the next look.
+/// The counts so far, and the previous sample.
 #[derive(Default)]
 pub(crate) struct Deeds {
     compactions: usize,
     snapshots: usize,
-    /// What each disk had moved since its node began.
+    /// The bytes that compaction has moved on each disk since its node started.
     moved_bytes: BTreeMap<DiskId, u64>,
-    /// What the newest snapshot of each replica holds.
+    /// The log index of each replica's newest snapshot.
     newest: BTreeMap<(usize, RangeId), u64>,
 }
 
 impl Deeds {
-    /// Takes note of what nodes say now.
+    /// Takes a sample, and counts the changes since the previous one.
     pub(crate) fn look(&mut self, world: &World, standings: &[Standing]) {
         for (disk, bytes) in (0..world.count()).flat_map(|index| moved(world, index)) {
             let before = self.moved_bytes.insert(disk, bytes).unwrap_or_default();
@@ -32,14 +34,14 @@ impl Deeds {
         }
     }
 
-    /// By the names under which a sweep sums them up.
+    /// The counts, under the names that a sweep reports.
     pub(crate) fn counted(&self) -> [(String, usize); 2] {
         [("did compaction", self.compactions), ("did snapshot", self.snapshots)]
             .map(|(name, count)| (name.to_owned(), count))
     }
 }
 
-/// What each disk of a machine has moved.
+/// The bytes that compaction has moved on each disk of a machine.
 fn moved(world: &World, index: usize) -> Vec<(DiskId, u64)> {
     let of_node = |node: &RunningNode| {
         let stores = node.data()?.stores();

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Waits until it holds. `false`: it does not, and there is no more to be learned of a cluster that does not serve.
+/// Waits for the cluster to recover. Returns `false` on timeout, after which other checks are
+/// pointless.
 pub(crate) async fn check(
     world: &World,
     recorder: &Recorder,

@@ -1,10 +1,11 @@
-//! D4 (`docs/internals/invariants.md`), at any moment: what a record names is at its homes, but for what the record itself calls missing.
+//! D4 (`docs/internals/invariants.md`) during a run: every referenced shard is on its assigned
+//! disk, unless the metadata records it as missing.
 //!
-//! In the end an audit looks at that. By then most has been overwritten, and a slot that has moved once more has got from the others
-//! what it lacked. So this is asked right behind moves, while clients write.
+//! The final audit can miss a violation, because most objects are overwritten by then and a later
+//! move rebuilds absent shards. This check therefore runs right after moves, while clients write.
 //!
-//! What has ended is never named again. So an extent that is named before and after a look at the disks was named during it, and
-//! nobody could delete it.
+//! It needs no pause in the writes. A freed extent is never referenced again, so one that is
+//! referenced both before and after the disks are listed cannot have been deleted in between.
 
 use crate::machines::Process;
 use crate::options::{Fault, Options};
@@ -17,10 +18,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const PAGE: u32 = 500;
 
-/// The shards on each disk that is served.
+/// The shards on each disk that is in service.
 type Held = BTreeMap<DiskId, BTreeSet<(ExtentId, Slot)>>;
 
-/// Compares once.
+/// Runs the check once, unless the run's faults destroy shards.
 pub(crate) async fn check(world: &World, recorder: &Recorder, options: &Options) {
     if options.faults.iter().any(Fault::costs_shards) {
         return;
@@ -37,7 +38,7 @@ pub(crate) async fn check(world: &World, recorder: &Recorder, options: &Options)
     }
 }
 
-/// The shards that surely are not where they have to be; `None`: not all ranges could be asked.
+/// The shards that are certainly absent from their disks. `None` if the metadata cannot be read.
 async fn lacking(world: &World) -> Option<Vec<(ExtentId, Slot)>> {
     let (client, Process { life, .. }) = world.client(0).zip(world.process(0))?;
     let asked = client.clone();
@@ -85,8 +86,7 @@ fn held(world: &World) -> Held {
     (0..world.count()).filter_map(of_machine).flatten().collect()
 }
 
-/// What of an extent its homes do not have. Of a slot that moves either place may have it, and of a disk that is not served nobody
-/// knows.
+/// The shards of an extent that its disks lack. Moving slots and disks out of service are skipped.
 fn lacking_of(map: &ClusterMap, held: &Held, extent: &Extent) -> Vec<(ExtentId, Slot)> {
     let mut lacking = Vec::new();
     let Some(group) = map.groups.get(&extent.pg) else { return lacking };

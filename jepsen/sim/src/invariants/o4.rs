@@ -18,7 +18,7 @@ use ashlar_crypto::Key;
 
 const ID: &str = "O4";
 
-/// What the rotations of a run were told.
+/// The outcomes of a run's key rotations.
 #[derive(Default)]
 pub(crate) struct Rotations {
     /// The fingerprints of the acknowledged master keys, in order.

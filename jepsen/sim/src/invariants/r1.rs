@@ -1,17 +1,19 @@
-//! R1 (`docs/internals/invariants.md`): one leader a term. Whom the nodes of a range take for its leader is written down with the term: in one term
-//! it is the same for all of them, however late they hear of it.
+//! R1 (`docs/internals/invariants.md`): a range has at most one leader per term.
+//!
+//! The leader that each replica reports is recorded with its term. All reports for a term must
+//! agree, however late they are made.
 
 use super::Standing;
 use crate::record::Recorder;
 use ashlar_types::{NodeId, RangeId};
 use std::collections::BTreeMap;
 
-/// Who has led which range in which term.
+/// The leader of each range and term.
 #[derive(Default)]
 pub(crate) struct Leaders(BTreeMap<(RangeId, u64), NodeId>);
 
 impl Leaders {
-    /// Takes note of what nodes say now.
+    /// Records the current leaders, and reports any conflict.
     pub(crate) fn look(&mut self, recorder: &Recorder, standings: &[Standing]) {
         for (node, group) in standings {
             let Some(leader) = group.leader else { continue };

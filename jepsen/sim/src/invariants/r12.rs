@@ -1,5 +1,7 @@
-//! R12 (`docs/internals/invariants.md`): epochs only grow. A newer cluster map has no placement group of an older epoch, nor another one under the
-//! same epoch; and no node's map is forgotten by all.
+//! R12 (`docs/internals/invariants.md`): epochs only grow.
+//!
+//! In a newer cluster map, each placement group is unchanged or has a higher epoch. The cluster as
+//! a whole never falls back to a map older than one that a node has seen.
 
 use crate::record::Recorder;
 use crate::world::World;
@@ -11,7 +13,7 @@ use std::sync::Arc;
 pub(crate) struct Maps(Arc<ClusterMap>);
 
 impl Maps {
-    /// Takes note of the maps by which nodes go now.
+    /// Compares each newer map of a node with the newest seen so far.
     pub(crate) fn look(&mut self, world: &World, recorder: &Recorder) {
         for map in maps(world) {
             if map.epoch > self.0.epoch {
@@ -21,7 +23,7 @@ impl Maps {
         }
     }
 
-    /// In the end somebody goes by that one, or by a newer one.
+    /// At the end of the run, some node must have the newest map seen, or a later one.
     pub(crate) fn check(&self, world: &World, recorder: &Recorder) {
         let (had, has) = (self.0.epoch, maps(world).map(|map| map.epoch).max());
         if let Some(has) = has.filter(|has| *has < had) {
@@ -36,7 +38,7 @@ fn maps(world: &World) -> impl Iterator<Item = Arc<ClusterMap>> {
 
 fn compare(recorder: &Recorder, old: &ClusterMap, new: &ClusterMap) {
     for (id, before) in &old.groups {
-        // one that was struck off has no other after it
+        // The group was removed, and its id is not reused.
         let Some(now) = new.groups.get(id) else { continue };
         if now.epoch < before.epoch || (now.epoch == before.epoch && now != before) {
             let what = format!("{} has {now:?}, and {} had {before:?}", new.epoch, old.epoch);

@@ -1,6 +1,8 @@
-//! R4 (`docs/internals/invariants.md`): the same applied index, the same state hash on every replica. And one leader, whom all know (L1).
+//! R4 (`docs/internals/invariants.md`): replicas with the same applied index have the same state
+//! hash. After the last write, all replicas must also reach the same index.
 //!
-//! The nodes compare themselves, too, and mend what differs: that one of them had to is found while they run.
+//! Nodes compare their hashes themselves and resync a diverged replica. That could hide a
+//! violation, so any divergence that a node detects during the run is a finding too.
 
 use super::{Standing, standings};
 use crate::options::Options;
@@ -11,14 +13,14 @@ use ashlar_types::RangeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a follower may lag once nobody writes, and how long replicas may still be on their way.
+/// How long followers may lag, and replica moves may take, after the last write.
 const LAG_MAX: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// What a replica says: the index it has applied, and the hash there.
+/// A node number, with its replica's applied index and state hash.
 type Said = (usize, Option<(u64, u128)>);
 
-/// Finds nodes that have found a replica of theirs to differ.
+/// Records a finding for each node that has detected a diverged replica.
 pub(crate) fn look_for_distrusted(world: &World, recorder: &Recorder) {
     for index in 0..world.count() {
         let distrusted = |node: &RunningNode| node.meta().map(|meta| meta.distrusted());
@@ -31,7 +33,8 @@ pub(crate) fn look_for_distrusted(world: &World, recorder: &Recorder) {
     }
 }
 
-/// Compares whenever two replicas are at the same index; waits until all of them are, on every voter.
+/// Waits until all replicas of each range are at one index, comparing hashes whenever indexes
+/// match.
 pub(crate) async fn check(world: &World, recorder: &Recorder, options: &Options) {
     let mut lag = String::new();
     for _ in 0..LAG_MAX.as_millis() / LOOK_EVERY.as_millis() {
@@ -76,7 +79,7 @@ fn compare(recorder: &Recorder, range: RangeId, replicas: &[Said]) {
     }
 }
 
-/// Who is not where the others are, or not there.
+/// Describes a range whose replicas are at different indexes, or are too few or too many.
 fn behind(
     ranges: &BTreeMap<RangeId, Vec<Said>>,
     voters: impl Fn(RangeId) -> usize,

@@ -1,8 +1,9 @@
-//! R7 (`docs/internals/invariants.md`): what was shown is never taken back. What any replica had applied is applied in the end, and nobody leads in
-//! an earlier term than somebody did before.
+//! R7 (`docs/internals/invariants.md`): a range never goes back. At the end of the run, its applied
+//! index and term are at least the highest that any replica has shown.
 //!
-//! One replica alone may well go back: after a power cut it begins from its snapshot, and what destroys its metadata makes it
-//! begin anew. So ranges are judged, and not nodes, when all replicas stand again.
+//! A single replica may go back: it restarts from its snapshot after a power cut, or from nothing
+//! after losing its metadata. The check therefore compares whole ranges, once all replicas run
+//! again.
 
 use super::Standing;
 use crate::options::Options;
@@ -10,15 +11,15 @@ use crate::record::Recorder;
 use ashlar_types::RangeId;
 use std::collections::BTreeMap;
 
-/// How far each range has come while faults struck.
+/// The highest index and term that each range reached during the faults.
 #[derive(Default)]
 pub(crate) struct Peaks(BTreeMap<RangeId, Peak>);
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Peak {
-    /// Applied by a replica.
+    /// The highest index that a replica applied.
     applied: u64,
-    /// Of a leader who was elected: a candidate may forget a term that it has told nobody.
+    /// The highest term with an elected leader. A candidate may forget a term that it has not sent.
     term: u64,
 }
 
@@ -30,7 +31,7 @@ impl Peak {
 }
 
 impl Peaks {
-    /// Takes note of what nodes say now.
+    /// Records a sample.
     pub(crate) fn look(&mut self, standings: &[Standing]) {
         for (_, group) in standings {
             let led = group.leader.map(|_| group.term);
@@ -38,7 +39,8 @@ impl Peaks {
         }
     }
 
-    /// Compares with what nodes say in the end. A range that has not all of its replicas has ended, or one still moves.
+    /// Compares the peaks with the final state. Ranges without the expected number of replicas are
+    /// skipped: they have been merged, or a replica is moving.
     pub(crate) fn check(&self, recorder: &Recorder, options: &Options, standings: &[Standing]) {
         for (range, before) in &self.0 {
             let (mut now, mut replicas) = (Peak::default(), 0);

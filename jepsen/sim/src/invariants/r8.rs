@@ -1,7 +1,9 @@
-//! R8 (`docs/internals/invariants.md`): purged <= newest verified snapshot file <= applied <= committed <= last.
+//! R8 (`docs/internals/invariants.md`): purged <= newest verified snapshot file <= applied <=
+//! committed <= last.
 //!
-//! A replica for which that does not hold lacks something, and takes no part until it is refilled. Where no fault takes from a
-//! node what it has of the metadata, none ever does: neither a cut nor a kill makes a log corrupt, or a snapshot unreadable.
+//! A replica that violates this order is damaged, and stays inactive until it is resynced. That
+//! must never happen unless a fault destroys metadata: neither a power cut nor a kill may corrupt a
+//! log or a snapshot.
 
 use super::Standing;
 use crate::options::{Fault, Options};
@@ -9,8 +11,8 @@ use crate::record::Recorder;
 use crate::world::World;
 use ashlar::node::RunningNode;
 
-/// Whether all that a node has made durable of its replicas stays there. What is not named here destroys some of it, fails to
-/// store it, or lets ranges or replicas come and go.
+/// Whether a fault preserves all durable replica state. The others destroy some, fail to store it,
+/// or create and remove replicas.
 fn keeps_replicas(fault: &Fault) -> bool {
     matches!(
         fault,
@@ -53,7 +55,8 @@ fn keeps_replicas(fault: &Fault) -> bool {
     )
 }
 
-/// Looks for replicas that lack something. With nodes to spare, some may be on their way.
+/// Reports damaged replicas. Skips runs with spare nodes, where an incomplete replica may be
+/// moving.
 pub(crate) fn look(world: &World, recorder: &Recorder, options: &Options) {
     if options.spares > 0 || !options.faults.iter().all(keeps_replicas) {
         return;
@@ -68,8 +71,8 @@ pub(crate) fn look(world: &World, recorder: &Recorder, options: &Options) {
     }
 }
 
-/// Looks at what of the order holds at any moment, whatever strikes and wherever ranges are split: openraft asserts it of its own
-/// state, but not in the build that simulates (`Cargo.toml`).
+/// Checks the part of the order that holds at all times, under any fault or split. openraft asserts
+/// it too, but not in the simulator's build (`Cargo.toml`).
 pub(crate) fn look_at_logs(recorder: &Recorder, standings: &[Standing]) {
     for (node, group) in standings {
         let in_order = [group.purged, group.snapshot, group.committed, group.last];
@@ -79,9 +82,9 @@ pub(crate) fn look_at_logs(recorder: &Recorder, standings: &[Standing]) {
     }
 }
 
-/// Compares the indices when nothing is on its way any more.
+/// Checks the whole order once the cluster is idle.
 pub(crate) fn check(recorder: &Recorder, options: &Options, standings: &[Standing]) {
-    // what was split off begins behind entries that its own log never had
+    // A range that was split off starts after entries that its own log never had.
     let parts = |fault: &Fault| {
         matches!(
             fault,

@@ -1,5 +1,5 @@
-//! L1 (`docs/internals/invariants.md`): when faults end, redundancy is full again within 60 s: every shard that a record names is there, and
-//! no record calls one missing.
+//! L1 (`docs/internals/invariants.md`): full redundancy returns within 60 s after the faults end.
+//! Every referenced shard then exists, and none is recorded as missing.
 
 use crate::invariants::d4::audited;
 use crate::record::Recorder;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 const WHOLE_WITHIN: Duration = Duration::from_secs(60);
 const AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// Waits until an audit misses nothing.
+/// Waits until an audit finds every shard intact.
 pub(crate) async fn check(world: &World, recorder: &Recorder) {
     let (began, mut left) = (Instant::now(), "no audit has a result".to_owned());
     let mut pass = 0;

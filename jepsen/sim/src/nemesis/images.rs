@@ -1,7 +1,9 @@
-//! Disks that are not what they were: gone, wiped, an older image, a copy of another one (`docs/guarantees.md`).
+//! Faults that change a disk's identity or contents: it is lost, wiped, swapped, or replaced by an
+//! old image or a copy of another disk (`docs/guarantees.md`).
 //!
-//! A machine is taken out of the world while what it has is wrong, so that nobody else starts it then. What the cluster must
-//! do with such a disk or node is to notice it, and to refuse it or take it as new; meanwhile clients go on.
+//! The fault holds the machine exclusively while its state is wrong, so that no other fault starts
+//! it. The cluster must detect such a disk or node and either refuse it or treat it as new, while
+//! clients continue.
 
 use super::{Nemesis, SPARE_BYTES, leave_room};
 use crate::invariants::r10;
@@ -13,14 +15,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a node may take to be ready before something is done to it that wants that.
+/// How long to wait for a node to become ready, for faults that require it.
 const READY_PATIENCE: Duration = Duration::from_secs(10);
-/// How long a wrong disk or node stands there, unless it is noticed before.
+/// How long a wrong disk or node stays in place unless it is detected earlier.
 const WRONG_MAX: Duration = Duration::from_secs(8);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Nemesis {
-    /// One disk of the machine that suffers is lost: its directory is gone, or empty. Then an operator replaces it.
+    /// Removes or empties one disk of the run's victim machine. An operator then replaces the disk.
     pub(super) async fn lose_disk(&self) {
         let index = self.options.sufferer();
         let served = self.world.look(index, Machine::served_disks).unwrap_or_default();
@@ -32,7 +34,7 @@ impl Nemesis {
             return self.recorder.missed(strike, "somebody works on the machine");
         };
         machine.kill().await;
-        // nothing can move there now: what the map says of this machine stays so
+        // No slot can move to a dead node, so this check stays valid.
         let is_spare = self.world.lost().is_none() && self.others_suffice(index, node).await;
         let place = is_spare.then(|| self.lose(&mut machine, &dir, served.len() == 1)).flatten();
         let lost = place.map(|place| Lost { disk, place });
@@ -49,7 +51,7 @@ impl Nemesis {
         self.recorder.healed(strike, at, &format!("its directory is empty; {replaced}"));
     }
 
-    /// The machine that suffers is off, an operator declares its disks dead, and it returns intact.
+    /// Switches the victim machine off, declares its disks dead, and restarts it intact.
     pub(super) async fn dead_disks(&self) {
         let index = self.options.sufferer();
         let served = self.world.look(index, Machine::served_disks).unwrap_or_default();
@@ -72,8 +74,11 @@ impl Nemesis {
         self.recorder.healed(strike, at, "the dead disks are back");
     }
 
-    /// Gives the directory that a new disk may have. Where it was the only disk the node cannot start without another one: then
-    /// its configuration has to name it, and a place that never had a disk, because the node would miss that one there.
+    /// Destroys a disk, and returns the directory for its replacement.
+    ///
+    /// A node cannot start without a disk, so the replacement of its only one is added to its
+    /// configuration. That needs a fresh directory, because the node would expect the old disk in
+    /// the old one.
     fn lose(&self, machine: &mut Machine, dir: &Path, is_only_one: bool) -> Option<PathBuf> {
         let place = machine.make_place().ok()?;
         let disk = machine.host.disk();
@@ -81,7 +86,7 @@ impl Nemesis {
         if self.dice.percent(50) {
             disk.remove_dir_all(dir).ok()?;
         } else if !is_only_one && self.dice.percent(50) {
-            // the new one is mounted in the same place
+            // The replacement is mounted in the same place.
             return Some(dir.to_owned());
         }
         if is_only_one {
@@ -90,7 +95,8 @@ impl Nemesis {
         Some(place)
     }
 
-    /// Whether no group has more than one shard on a machine: only then all others have what it loses.
+    /// Whether no group has more than one shard on `node`, so that the others can rebuild all it
+    /// loses.
     async fn others_suffice(&self, index: usize, node: NodeId) -> bool {
         let others = (0..self.world.count()).filter(|&other| other != index);
         for (client, life) in others.filter_map(|other| self.asked(other)) {
@@ -105,7 +111,8 @@ impl Nemesis {
         false
     }
 
-    /// For a while an older image of a disk is in its place. A boot in between is known to the cluster, so that it can tell.
+    /// Temporarily replaces a disk by an old image. The cluster has registered a later boot, and so
+    /// can detect it.
     pub(super) async fn old_disk(&self) {
         let index = self.options.sufferer();
         let served = self.world.look(index, Machine::served_disks).unwrap_or_default();
@@ -115,7 +122,7 @@ impl Nemesis {
         self.mistake("old-disk", index, name, &dir, old, is_out).await;
     }
 
-    /// For a while a copy of another machine's disk is in its place.
+    /// Temporarily replaces a disk by a copy of another machine's disk.
     pub(super) async fn foreign_disk(&self) {
         let index = self.options.sufferer();
         let others: Vec<usize> = (0..self.world.count()).filter(|&other| other != index).collect();
@@ -131,7 +138,7 @@ impl Nemesis {
         self.mistake("foreign-disk", index, name, &dir, copy, is_out).await;
     }
 
-    /// For a while a whole machine is an older image of itself. Nothing else strikes meanwhile.
+    /// Temporarily replaces a whole machine by an old image. No other fault runs meanwhile.
     pub(super) async fn old_node(&self) {
         let index = self.options.sufferer();
         if !self.all_get_ready().await {
@@ -145,7 +152,8 @@ impl Nemesis {
         self.mistake("old-node", index, name, Path::new("/"), old, is_refused).await;
     }
 
-    /// For a while a whole machine is there twice: an older image of it runs beside it. Nothing else strikes meanwhile.
+    /// Temporarily runs an old image of a machine beside the original. No other fault runs
+    /// meanwhile.
     pub(super) async fn clone_node(&self) {
         let index = self.options.sufferer();
         if !self.all_get_ready().await {
@@ -162,13 +170,14 @@ impl Nemesis {
         let at = self.recorder.now_us();
         let came = self.stand(index, &mut copy, "clone-node", Path::new("/"), is_refused).await;
         copy.kill().await;
-        // a peer that had heard of the copy first takes the machine itself for one: its next start is newer than both
+        // A peer that saw the clone first may refuse the original. A restart makes it newer than
+        // both.
         self.world.kill(index).await;
         self.world.start(index).await;
         self.recorder.healed(strike, at, &came);
     }
 
-    /// Two disks of a machine have changed places when it comes back: each is served as what it is, wherever it is mounted.
+    /// Swaps the mount points of two disks during a restart. Each must keep its identity.
     pub(super) async fn swap_disks(&self, index: usize) {
         let served = self.world.look(index, Machine::served_disks).unwrap_or_default();
         let [(first, _), (second, _), ..] = &served[..] else { return };
@@ -186,7 +195,7 @@ impl Nemesis {
         self.recorder.healed(strike, at, "each is where the other was");
     }
 
-    /// The metadata of the machine that suffers is gone when it comes back: the others fill it again.
+    /// Wipes the victim machine's metadata during a restart. Its peers must resync it.
     pub(super) async fn wipe_meta(&self) {
         let index = self.options.sufferer();
         let Some(mut machine) = self.world.take(index) else { return };
@@ -205,9 +214,9 @@ impl Nemesis {
         self.recorder.healed(strike, at, &format!("{files} files are gone"));
     }
 
-    /// What is below a directory of a machine now. Then it is started anew, and works for a while: what comes back later is
-    /// older than what the cluster knows. `None`: it was not ready again in time, or without a disk that is in the image. Of
-    /// one that was lost just then the cluster has heard nothing newer.
+    /// Takes an image of a directory, then restarts the node and lets it run so that the image
+    /// becomes outdated. `None` if the node is not ready in time or no longer serves the imaged
+    /// disk, because the cluster may then know of nothing newer.
     async fn image(&self, index: usize, below: &Path) -> Option<DiskImage> {
         let mut machine = self.world.take(index)?;
         let disk = machine.served_disks().into_iter().find(|(dir, _)| dir == below);
@@ -222,8 +231,8 @@ impl Nemesis {
         is_newer.then_some(image)
     }
 
-    /// Puts what is wrong below a directory, until that is noticed or for a while; then puts back what was there. `notices`
-    /// says how the running node shows that it has noticed.
+    /// Replaces a directory by a wrong image until the node detects it or time runs out, then
+    /// restores the directory. `notices` recognises the detection.
     async fn mistake(
         &self,
         name: &str,
@@ -248,7 +257,8 @@ impl Nemesis {
         self.recorder.healed(strike, at, &came);
     }
 
-    /// Starts a machine that has something wrong, and lets it stand until that is noticed, or for a while. What came of it.
+    /// Starts a machine with a wrong image, and waits until that is detected or time runs out.
+    /// Returns a description of the outcome.
     async fn stand(
         &self,
         index: usize,
@@ -284,7 +294,7 @@ impl Nemesis {
         self.until(|| self.world.look(index, is_ready) == Some(true)).await
     }
 
-    /// Whether all nodes say within a while that they are ready.
+    /// Whether all nodes report that they are ready within the timeout.
     async fn all_get_ready(&self) -> bool {
         for index in (0..self.world.count()).filter(|&index| !self.world.has_left(index)) {
             if !self.gets_ready(index).await {
@@ -306,8 +316,8 @@ impl Nemesis {
     }
 }
 
-/// Puts an image in the place of another one. All directories of a simulated machine share their room, but a disk that is
-/// plugged in brings its own: a larger one does not take what a full machine has left, without which no node starts.
+/// Installs an image without using up the machine's last free space, which a node needs to start.
+/// Simulated directories share one capacity, whereas a real replacement disk would bring its own.
 fn exchange(disk: &SimDisk, below: &Path, image: &DiskImage) {
     let free_bytes = || disk.usage(below).map_or(0, |usage| usage.free_bytes);
     let left = free_bytes().min(SPARE_BYTES);
@@ -321,12 +331,12 @@ fn is_of(map: &ClusterMap, disk: DiskId, node: NodeId) -> bool {
     map.disks.get(&disk).is_some_and(|disk| disk.node == node)
 }
 
-/// Whether the node says that it does not serve the disk of a directory.
+/// Whether the running node does not serve the disk in `dir`.
 fn is_out(machine: &Machine, dir: &Path) -> bool {
     machine.node().is_some() && !machine.served_disks().iter().any(|(served, _)| served == dir)
 }
 
-/// Whether the node says that the others refuse it.
+/// Whether the node reports that the cluster refuses it.
 fn is_refused(machine: &Machine, _: &Path) -> bool {
     let reasons = machine.node().map(|node| node.not_ready().join("; ")).unwrap_or_default();
     ["old image", "the cluster refuses this node"].iter().any(|why| reasons.contains(why))

@@ -1,4 +1,5 @@
-//! What operators do to a cluster while it suffers.
+//! Operator actions that run concurrently with other faults: disk replacement, node drains and
+//! joins, topology changes, quotas and backups.
 
 use super::Nemesis;
 use crate::client::bucket;
@@ -17,13 +18,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// So long an operator waits before he looks whether something has come of it.
+/// The timeout of an operator's request.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// Where backups go, on the disk of whichever node they are taken from.
+/// The directory for backups, on the machine that takes them.
 const BACKUPS: &str = "/backups";
 
 impl Nemesis {
-    /// Lets the disk that is lost be replaced, asking whichever node serves, until it is done or the faults are over.
+    /// Requests the replacement of the lost disk through random nodes, until it succeeds or the
+    /// faults end.
     pub(super) async fn replace_lost(&self) -> String {
         let mut why = "nobody was asked to replace it".to_owned();
         while !self.world.is_safety_over() {
@@ -37,8 +39,8 @@ impl Nemesis {
         format!("it was not replaced before the faults were over: {why}")
     }
 
-    /// All disks and ranges leave a node, where others have room and no margin suffers by it: the cluster judges that. Later it
-    /// is used again.
+    /// Drains a node's disks and replicas, as far as the cluster allows, and later cancels the
+    /// drain.
     pub(super) async fn drain_node(&self, index: usize) {
         let Some(node) = self.node(index) else { return };
         let Some(Process { host, life, address }) = self.process(index) else { return };
@@ -70,7 +72,7 @@ impl Nemesis {
         self.recorder.healed(strike, at, &format!("its ranges may go; {came}"));
     }
 
-    /// A node that is no member yet becomes one, if the one that is asked admits it.
+    /// Joins a node that is not yet a member, through the node at index `through`.
     pub(super) async fn join_node(&self, through: usize) {
         let Some(outsider) = self.world.outsider() else { return };
         let strike = self.recorder.strike("join-node", Self::name(outsider));
@@ -91,7 +93,7 @@ impl Nemesis {
         }
     }
 
-    /// What the bucket has may not grow beyond a limit for a while.
+    /// Sets a quota on the bucket for a while.
     pub(super) async fn quota(&self, index: usize) {
         let Some((client, life)) = self.asked(index) else { return };
         let limit = self.dice.below(300_000);
@@ -105,7 +107,7 @@ impl Nemesis {
             None => Err("the node that was asked has died".to_owned()),
         };
         self.rest(500, 4_000).await;
-        // what cannot be taken back now is when the faults are over
+        // If this fails, the quota is removed after the faults.
         self.world.lift_quota(PATIENCE).await;
         match came {
             Ok(came) => self.recorder.healed(strike, at, came),
@@ -113,7 +115,7 @@ impl Nemesis {
         }
     }
 
-    /// A backup that was finished is one.
+    /// Saves a backup. One that is reported as complete must pass verification.
     pub(super) async fn backup(&self, index: usize) {
         let Some(Process { host, life, address }) = self.process(index) else { return };
         let strike = self.recorder.strike("backup", Self::name(index));

@@ -1,5 +1,7 @@
-//! More clients than a gateway has memory for: those that come then are told to slow down, nothing of theirs is applied, and
-//! soon after the burst all is as before (`docs/guarantees.md`, S5).
+//! Sends a gateway more uploads than it has memory for (`docs/guarantees.md`, S5).
+//!
+//! The excess requests must get `SlowDown` and have no effect, and the gateway must recover soon
+//! after the burst.
 
 use super::Nemesis;
 use crate::client::bucket;
@@ -13,16 +15,17 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Each of the burst has a share of memory as large as one request can have.
+/// Large enough for each upload to reserve the most memory that one request can.
 const BODY_BYTES: u64 = 4 << 20;
-/// The default budget of a gateway has room for 32.
+/// A gateway's default budget admits 32 such uploads.
 const BURST: usize = 40;
 /// How long a gateway may go on refusing after the burst.
 const RECOVERY_MAX: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 impl Nemesis {
-    /// Uploads begin, and their bodies do not come. No one of them is ever whole, so a list that shows one finds a bug.
+    /// Starts uploads whose bodies never arrive. None completes, so a listing that shows one
+    /// reveals a bug.
     pub(super) async fn overload(&self, index: usize) {
         let index = index % usize::from(self.options.gateways);
         let strike = self.recorder.strike("overload", Self::name(index));
@@ -54,7 +57,7 @@ impl Nemesis {
         }
     }
 
-    /// An upload whose body breaks off when `ended` says so, or at once.
+    /// An upload whose body fails once `ended` is set, or immediately without `ended`.
     async fn upload(
         &self,
         index: usize,
@@ -64,7 +67,7 @@ impl Nemesis {
         let Some(Door { backend, life }) = self.world.door(index) else { return Came::Otherwise };
         let breaking = async move {
             if let Some(mut ended) = ended {
-                // its sender is there until all have ended
+                // The sender outlives all uploads.
                 drop(ended.wait_for(|ended| *ended).await);
             }
             Err::<Bytes, _>(Failure::Unavailable("the client has gone".to_owned()))
@@ -88,10 +91,10 @@ impl Nemesis {
     }
 }
 
-/// What an upload of the burst came to.
+/// The outcome of an upload of the burst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Came {
-    /// It was told to slow down.
+    /// The gateway refused it as overloaded.
     Refused,
     Otherwise,
 }
