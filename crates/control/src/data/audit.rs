@@ -139,7 +139,7 @@ impl Auditor {
         let done =
             Box::pin(pass::run(&self.peers(), &self.checkpoints, &self.orphans, interrupted)).await;
         let done = done.context("cannot complete the audit (it needs a majority of the voters of every range; check /health/ready)")?;
-        tell(&done.report);
+        log_report(&done.report);
         Ok(self.publish(done, self.host.clock.now()))
     }
 
@@ -432,7 +432,7 @@ fn follow_lead(
 }
 
 /// Logs and counts a finished audit.
-fn tell(report: &AuditReport) {
+fn log_report(report: &AuditReport) {
     metrics::counter!("ashlar_audit_passes_total").increment(1);
     tracing::info!(
         extents = report.extents,

@@ -14,9 +14,9 @@
 use crate::data::audit::Auditor;
 use crate::data::last_space;
 use crate::data::plan_inputs::PlanInputs;
-use crate::data::suspicion::{Judged, Writes};
+use crate::data::suspicion::{StateChange, Writes};
 use crate::worker::runner::{Next, Schedule, Scope, Step, Worker};
-use crate::worker::work::{Beginnings, MOVES, Work};
+use crate::worker::work::{MOVES, PeakBacklogs, Work};
 use ashlar_client::{Client, Failure, ROOM_FOR_MOVES_PER_MILLE};
 use ashlar_host::{Host, Monotonic};
 use ashlar_placement::{
@@ -142,7 +142,7 @@ pub(crate) struct Mover {
 #[derive(Default)]
 pub(crate) struct Observations {
     writes: Writes,
-    beginnings: Beginnings,
+    peaks: PeakBacklogs,
     arrivals: Arrivals,
     planning: Planning,
 }
@@ -172,9 +172,9 @@ impl Worker for Mover {
         // One clock reading serves the whole step, so a stall within it makes nothing look older.
         let Step { now, since, .. } = step;
         seen.arrivals.look(&self.client.map(), now);
-        self.judge_away(&seen.arrivals, &seen.planning.inputs.sizes, since, now).await;
-        self.judge_writes(&mut seen.writes, now).await;
-        Ok(Next::After(self.begin_moves(&mut seen.beginnings, &mut seen.planning).await))
+        self.handle_offline_disks(&seen.arrivals, &seen.planning.inputs.sizes, since, now).await;
+        self.update_suspects(&mut seen.writes, now).await;
+        Ok(Next::After(self.begin_moves(&mut seen.peaks, &mut seen.planning).await))
     }
 
     fn step_down(&mut self, seen: Observations) -> Next {
@@ -187,14 +187,14 @@ impl Worker for Mover {
 
 impl Mover {
     /// Marks failing disks as suspect, and returns recovered ones to service.
-    async fn judge_writes(&self, writes: &mut Writes, now: Monotonic) {
+    async fn update_suspects(&self, writes: &mut Writes, now: Monotonic) {
         let map = self.client.map();
         let said = |disk| self.client.takes_writes(disk);
         for judged in writes.due(&map, &said, now, self.suspect_after) {
-            let Judged { disk, from, to, .. } = judged;
+            let StateChange { disk, from, to, .. } = judged;
             match self.client.root(RootOp::JudgeDisk { disk, from, to }).await {
                 Ok(_) => {
-                    judged.tell(&map, now, self.host.clock.wall_ms());
+                    judged.log_change(&map, now, self.host.clock.wall_ms());
                     self.client.want_map();
                 }
                 Err(failure) => tracing::debug!(%disk, %failure, "cannot update disk state"),
@@ -204,7 +204,7 @@ impl Mover {
 
     /// Declares long-offline disks dead. If that is not allowed, puts new disks into use without
     /// them.
-    async fn judge_away(
+    async fn handle_offline_disks(
         &self,
         arrivals: &Arrivals,
         sizes: &SlotSizes,
@@ -260,7 +260,7 @@ impl Mover {
     }
 
     /// Starts the moves that can start, and returns the delay until the next round.
-    async fn begin_moves(&self, beginnings: &mut Beginnings, planning: &mut Planning) -> Duration {
+    async fn begin_moves(&self, peaks: &mut PeakBacklogs, planning: &mut Planning) -> Duration {
         let started = self.host.clock.now();
         let map = self.recent_map().await;
         let has_changed = planning.inputs.refresh(&self.client, &map, started).await;
@@ -288,10 +288,10 @@ impl Mover {
             jobs.iter_mut().filter(|job| job.cause == cause).for_each(|job| job.held_up = None);
             steps.push(step);
         }
-        beginnings.fill(&mut jobs);
+        peaks.fill(&mut jobs);
         let is_finished = jobs.is_empty() && steps.is_empty() && moving == 0;
         let is_paused = |job: &Job| known.is_paused(job.cause.kind, job.margin);
-        let rest = rest_behind(&jobs, &is_paused, slot_bytes);
+        let rest = round_delay(&jobs, &is_paused, slot_bytes);
         let left = share.filter(|_| !steps.is_empty());
         let yielding = left.and_then(|per_mille| rest_for_clients(&jobs, &is_paused, per_mille));
         self.work.show(MOVES, jobs);
@@ -422,7 +422,7 @@ fn rest_for_clients(
 }
 
 /// The delay after an unthrottled round with these jobs.
-fn rest_behind(jobs: &[Job], is_paused: &dyn Fn(&Job) -> bool, slot_bytes: u64) -> Duration {
+fn round_delay(jobs: &[Job], is_paused: &dyn Fn(&Job) -> bool, slot_bytes: u64) -> Duration {
     let is_running = |job: &Job| job.held_up.is_none() && !is_paused(job);
     let arrive_soon = slot_bytes < BATCH_BYTES && jobs.iter().any(is_running);
     if arrive_soon || is_rebuilding(jobs, is_paused) { URGENT_ROUND_EVERY } else { ROUND_EVERY }
@@ -506,7 +506,8 @@ pub(crate) fn broken_groups<'a>(
     away: &'a BTreeSet<DiskId>,
     left: &'a dyn Fn(&PlacementGroup) -> Option<u64>,
 ) -> impl Iterator<Item = &'a PlacementGroup> {
-    let is_emptied = move |group: &PlacementGroup| is_remains(group) && left(group) == Some(0);
+    let is_emptied =
+        move |group: &PlacementGroup| is_closed_without_parity(group) && left(group) == Some(0);
     map.groups.values().filter(move |group| {
         let needed = usize::from(group.profile.data);
         let (now, then) = (slots_read(map, group, &BTreeSet::new()), slots_read(map, group, away));
@@ -526,7 +527,7 @@ fn slots_read(map: &ClusterMap, group: &PlacementGroup, away: &BTreeSet<DiskId>)
 }
 
 /// Whether a group is closed and has no parity, as those left from a single-disk cluster are.
-pub(crate) fn is_remains(group: &PlacementGroup) -> bool {
+pub(crate) fn is_closed_without_parity(group: &PlacementGroup) -> bool {
     !group.open && group.profile.parity == 0
 }
 
@@ -567,15 +568,15 @@ mod tests {
     fn l1_lost_slots_follow_each_other_at_once_and_others_leave_clients_time() {
         let job = |kind| Job::new(Cause::of(kind));
         let mut jobs = vec![job(WorkKind::Drain), job(WorkKind::Rebalance)];
-        assert_eq!(rest_behind(&jobs, &|_| false, BATCH_BYTES), ROUND_EVERY);
+        assert_eq!(round_delay(&jobs, &|_| false, BATCH_BYTES), ROUND_EVERY);
         jobs.push(job(WorkKind::Rebuild));
-        assert_eq!(rest_behind(&jobs, &|_| false, BATCH_BYTES), URGENT_ROUND_EVERY);
+        assert_eq!(round_delay(&jobs, &|_| false, BATCH_BYTES), URGENT_ROUND_EVERY);
         assert_eq!(
-            rest_behind(&jobs, &|job| job.cause.kind == WorkKind::Rebuild, BATCH_BYTES),
+            round_delay(&jobs, &|job| job.cause.kind == WorkKind::Rebuild, BATCH_BYTES),
             ROUND_EVERY
         );
         jobs[2].held_up = Some("a disk that is needed does not answer".to_owned());
-        assert_eq!(rest_behind(&jobs, &|_| false, BATCH_BYTES), ROUND_EVERY);
+        assert_eq!(round_delay(&jobs, &|_| false, BATCH_BYTES), ROUND_EVERY);
     }
 
     #[test]
@@ -585,8 +586,8 @@ mod tests {
         assert_eq!([0, 8, 32, 300_000].map(|mib| limit(mib, None)), [8, 8, 4, 2]);
         assert_eq!([125, 500, 1000].map(|share| limit(8, Some(share))), [2, 4, 8]);
         let jobs = [Job::new(Cause::of(WorkKind::Drain))];
-        assert_eq!(rest_behind(&jobs, &|_| false, 8 << 20), URGENT_ROUND_EVERY);
-        assert_eq!(rest_behind(&jobs, &|_| true, 8 << 20), ROUND_EVERY);
+        assert_eq!(round_delay(&jobs, &|_| false, 8 << 20), URGENT_ROUND_EVERY);
+        assert_eq!(round_delay(&jobs, &|_| true, 8 << 20), ROUND_EVERY);
     }
 
     #[test]

@@ -288,7 +288,7 @@ impl Recoder {
                     metrics::counter!("ashlar_recode_failed_total").increment(1);
                     tracing::debug!(range = %range.descriptor.id, %error, "cannot re-encode content");
                     self.failures +=
-                        u32::from(!error.downcast_ref::<Failure>().is_some_and(is_its_own));
+                        u32::from(!error.downcast_ref::<Failure>().is_some_and(is_extent_specific));
                     job.held_up = Some(error.to_string());
                 }
             }
@@ -357,7 +357,7 @@ async fn recode(
 
 /// Whether a failure is specific to one extent. A lost or corrupt extent fails in every scan and
 /// says nothing about the others, so it does not count towards [`FAILURES_MAX`].
-fn is_its_own(failure: &Failure) -> bool {
+fn is_extent_specific(failure: &Failure) -> bool {
     matches!(failure, Failure::Lost { .. } | Failure::Corrupt { .. })
 }
 
@@ -378,10 +378,10 @@ mod tests {
             ownership: Ownership::Owned,
             crc64: 0,
         });
-        assert!(is_its_own(&Failure::Lost { extent: extent.clone(), readable: 1 }));
-        assert!(is_its_own(&Failure::Corrupt { extent }));
+        assert!(is_extent_specific(&Failure::Lost { extent: extent.clone(), readable: 1 }));
+        assert!(is_extent_specific(&Failure::Corrupt { extent }));
         // Later extents need the same disks.
         let reason = "no group has all of its homes now".to_owned();
-        assert!(!is_its_own(&Failure::Unavailable { reason }));
+        assert!(!is_extent_specific(&Failure::Unavailable { reason }));
     }
 }

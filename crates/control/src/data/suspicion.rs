@@ -16,7 +16,7 @@ pub(crate) struct Writes(BTreeMap<DiskId, (bool, Monotonic)>);
 
 /// A proposed change of a disk's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Judged {
+pub(crate) struct StateChange {
     pub(crate) disk: DiskId,
     /// The expected current state. An operator may change it before the command is applied.
     pub(crate) from: DiskState,
@@ -25,9 +25,9 @@ pub(crate) struct Judged {
     pub(crate) since: Monotonic,
 }
 
-impl Judged {
+impl StateChange {
     /// Logs and counts a committed change.
-    pub(crate) fn tell(&self, map: &ClusterMap, now: Monotonic, wall_ms: u64) {
+    pub(crate) fn log_change(&self, map: &ClusterMap, now: Monotonic, wall_ms: u64) {
         let Self { disk, to, since, .. } = *self;
         let state = format!("{to:?}").to_lowercase();
         metrics::counter!("ashlar_disks_judged_total", "state" => state.clone()).increment(1);
@@ -55,17 +55,17 @@ impl Writes {
         map: &ClusterMap,
         said: &dyn Fn(DiskId) -> Option<bool>,
         now: Monotonic,
-        patience: Duration,
-    ) -> Vec<Judged> {
+        timeout: Duration,
+    ) -> Vec<StateChange> {
         self.note(map, said, now);
         let has_long = |disk: &Disk, is: bool| {
             let (takes, since) = self.0.get(&disk.id)?;
-            (*takes == is && now - *since >= patience).then_some((disk.id, *since))
+            (*takes == is && now - *since >= timeout).then_some((disk.id, *since))
         };
         let of = |state| map.disks.values().filter(move |disk| disk.state == state);
         let well = of(DiskState::Suspect).filter_map(|disk| has_long(disk, true));
         let bad: Vec<_> = of(DiskState::Healthy).filter_map(|disk| has_long(disk, false)).collect();
-        let judged = |from, to| move |(disk, since)| Judged { disk, from, to, since };
+        let judged = |from, to| move |(disk, since)| StateChange { disk, from, to, since };
         let mut due: Vec<_> = well.map(judged(DiskState::Suspect, DiskState::Healthy)).collect();
         let suspects: BTreeSet<DiskId> = of(DiskState::Suspect)
             .map(|disk| disk.id)
@@ -102,7 +102,7 @@ mod tests {
     use std::io::Write;
     use std::sync::Arc;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     /// Three nodes of two disks each, each node a zone.
     fn cluster() -> ClusterMap {
@@ -116,8 +116,8 @@ mod tests {
     /// The disks that are due for a change if only the `bad` ones reject writes.
     fn due(writes: &mut Writes, map: &ClusterMap, bad: &[u128], seconds: u64) -> Vec<u128> {
         let said = |disk: DiskId| Some(!bad.contains(&disk.0));
-        let due = writes.due(map, &said, at(seconds), PATIENCE);
-        let from = |judged: &Judged| map.disks[&judged.disk].state;
+        let due = writes.due(map, &said, at(seconds), TIMEOUT);
+        let from = |judged: &StateChange| map.disks[&judged.disk].state;
         assert!(due.iter().all(|judged| judged.from == from(judged) && judged.to != judged.from));
         due.into_iter().map(|judged| judged.disk.0).collect()
     }
@@ -142,7 +142,7 @@ mod tests {
     fn of_a_silent_node_nothing_is_known() {
         let (map, mut writes) = (cluster(), Writes::default());
         assert_eq!(due(&mut writes, &map, &[10], 0), NONE);
-        assert_eq!(writes.due(&map, &|_| None, at(5), PATIENCE), []);
+        assert_eq!(writes.due(&map, &|_| None, at(5), TIMEOUT), []);
         assert_eq!(due(&mut writes, &map, &[10], 10), NONE, "its time begins anew");
         assert_eq!(due(&mut writes, &map, &[10], 20), [10]);
     }
@@ -189,8 +189,8 @@ mod tests {
     fn a_change_is_told_with_its_disk_its_node_its_reason_and_since_when() {
         let (map, mut writes) = (cluster(), Writes::default());
         let said = |disk: DiskId| Some(disk.0 != 20);
-        assert_eq!(writes.due(&map, &said, at(100), PATIENCE), []);
-        let due = writes.due(&map, &said, at(112), PATIENCE);
+        assert_eq!(writes.due(&map, &said, at(100), TIMEOUT), []);
+        let due = writes.due(&map, &said, at(112), TIMEOUT);
         assert_eq!(due.iter().map(|judged| judged.since).collect::<Vec<_>>(), [at(100)]);
 
         let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
@@ -198,7 +198,7 @@ mod tests {
         let subscriber =
             tracing_subscriber::fmt().with_writer(log.clone()).with_ansi(false).finish();
         tracing::subscriber::with_default(subscriber, || {
-            metrics::with_local_recorder(&recorder, || due[0].tell(&map, at(112), 1_000_000));
+            metrics::with_local_recorder(&recorder, || due[0].log_change(&map, at(112), 1_000_000));
         });
         let line = log.text();
         let disk = format!("disk={}", DiskId(20));

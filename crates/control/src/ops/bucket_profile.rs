@@ -27,7 +27,7 @@ const PROFILES_MAX: usize = 4;
 /// Moving slots change the map constantly, and each change invalidates a plan.
 const ATTEMPTS: u32 = 50;
 /// How long this node waits for the new map before it notifies the others.
-const HEAR_PATIENCE: Duration = Duration::from_secs(1);
+const MAP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request to show or change a bucket's profile.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,7 +147,7 @@ async fn set(
     };
     for _ in 0..ATTEMPTS {
         let map = client.map_now().await?;
-        let Judged { mut report, added } = judge(&map, id, wish)?;
+        let Evaluation { mut report, added } = evaluate(&map, id, wish)?;
         report.now = effective(&map, report.now);
         report.then =
             report.then.map(|then| effective(&with_groups(&map, then.profile, &added), then));
@@ -166,7 +166,7 @@ async fn set(
         match client.root(set).await {
             Ok(_) => {
                 // Data nodes are notified at once. The others poll the map within a second.
-                client.map_after(map.epoch, HEAR_PATIENCE).await;
+                client.map_after(map.epoch, MAP_TIMEOUT).await;
                 client.tell_epoch().await;
                 return Ok(ProfileReport { done: true, ..report });
             }
@@ -187,7 +187,7 @@ fn groups_in_use(map: &ClusterMap, profile: Profile) -> impl Iterator<Item = &Pl
 /// The verdict on a change, and the groups that it adds. It compares shard layouts alone, so that weak metadata or an outage
 /// does not hide that the new profile is weaker.
 #[derive(Debug)]
-struct Judged {
+struct Evaluation {
     report: ProfileReport,
     added: Vec<PlacementGroup>,
 }
@@ -206,13 +206,13 @@ fn redundancy(map: &ClusterMap, profile: Profile, own: bool) -> Option<Redundanc
     Some(Redundancy { profile, own, disks, nodes, zones })
 }
 
-fn judge(map: &ClusterMap, bucket: BucketId, wish: ProfileWish) -> Result<Judged, Failure> {
+fn evaluate(map: &ClusterMap, bucket: BucketId, wish: ProfileWish) -> Result<Evaluation, Failure> {
     let now = now(map, bucket)?;
     let mut report =
         ProfileReport { now, then: None, refusals: Vec::new(), done: false, held: Vec::new() };
     let mut added = Vec::new();
     let Some(profile) = wish.profile.or(map.wide) else {
-        return Ok(Judged { report, added });
+        return Ok(Evaluation { report, added });
     };
     if wish.profile.is_some() {
         report.refusals.extend(too_many(map, bucket, profile));
@@ -233,7 +233,7 @@ fn judge(map: &ClusterMap, bucket: BucketId, wish: ProfileWish) -> Result<Judged
             now.profile, then.disks, then.nodes, then.zones, now.disks, now.nodes, now.zones
         ));
     }
-    Ok(Judged { report, added })
+    Ok(Evaluation { report, added })
 }
 
 /// The map as the root would change it: adds the groups and reopens the profile's closed ones.
@@ -309,8 +309,9 @@ mod tests {
         map
     }
 
-    fn asked(map: &ClusterMap, profile: Option<Profile>, accept: bool) -> Judged {
-        judge(map, BUCKET, ProfileWish { profile, dry_run: true, accept }).expect("there are disks")
+    fn asked(map: &ClusterMap, profile: Option<Profile>, accept: bool) -> Evaluation {
+        evaluate(map, BUCKET, ProfileWish { profile, dry_run: true, accept })
+            .expect("there are disks")
     }
 
     fn survives(redundancy: Redundancy) -> [u64; 3] {
@@ -320,7 +321,7 @@ mod tests {
     #[test]
     fn d6_what_survives_no_zone_is_said_and_has_to_be_accepted() {
         let map = cluster(&["a", "a", "b", "b", "c", "c"]);
-        let Judged { report, added } = asked(&map, Some(WIDE), false);
+        let Evaluation { report, added } = asked(&map, Some(WIDE), false);
         assert_eq!(survives(report.now), [2, 2, 1]);
         // Eleven slots on six nodes: five nodes get two slots, and two zones get four.
         assert_eq!(survives(report.then.expect("there are twelve disks")), [3, 1, 0]);

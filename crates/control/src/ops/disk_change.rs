@@ -12,7 +12,7 @@ mod carry_out;
 pub use carry_out::{OfNode, change_disks};
 
 use crate::data::audit::AuditReport;
-use crate::data::moves::{broken_groups, is_remains};
+use crate::data::moves::{broken_groups, is_closed_without_parity};
 use ashlar_client::ROOM_FOR_MOVES_PER_MILLE;
 use ashlar_placement::{Devices, DrainForecast, Planner, SlotSizes, Survival};
 use ashlar_types::{
@@ -97,7 +97,7 @@ const NO_IDS: [u8; 1] = [0];
 
 /// The cluster state, apart from the map, against which a change is validated.
 #[derive(Debug, Default)]
-struct Said {
+struct Observed {
     /// The replies of the data nodes that responded.
     answers: Vec<PingReply>,
     /// The last audit report, for `Lose` and `LoseAnyway`.
@@ -109,7 +109,7 @@ struct Said {
     devices: Devices,
 }
 
-impl Said {
+impl Observed {
     /// The number of extents that remain in a closed group, if known.
     fn left_in(&self, group: &PlacementGroup) -> Option<u64> {
         self.report.as_ref()?.left_in(group)
@@ -119,41 +119,41 @@ impl Said {
 /// Forecasts the drain of one disk from a map and the replies of its nodes.
 pub fn foresee_drain(map: &ClusterMap, answers: Vec<PingReply>, disk: DiskId) -> DisksChange {
     let change = ChangeDisks { disks: vec![disk], step: DiskStep::Drain, dry_run: true };
-    judge(map, &Said { answers, ..Said::default() }, &change)
+    validate(map, &Observed { answers, ..Observed::default() }, &change)
 }
 
 /// Validates a change and forecasts its effect, without applying it.
-fn judge(map: &ClusterMap, said: &Said, change: &ChangeDisks) -> DisksChange {
+fn validate(map: &ClusterMap, said: &Observed, change: &ChangeDisks) -> DisksChange {
     let disks: BTreeSet<DiskId> = change.disks.iter().copied().collect();
-    let mut judged = DisksChange::default();
+    let mut verdict = DisksChange::default();
     for &disk in &disks {
         let state = map.disks.get(&disk).map(|disk| disk.state);
-        judged.refusals.extend(refusal(map, disk, state, change.step));
+        verdict.refusals.extend(refusal(map, disk, state, change.step));
     }
     let statuses = Statuses::of(&said.answers);
     match change.step {
-        DiskStep::Drain if judged.refusals.is_empty() => {
-            forecast(map, said, &statuses, &disks, &mut judged);
+        DiskStep::Drain if verdict.refusals.is_empty() => {
+            forecast(map, said, &statuses, &disks, &mut verdict);
         }
         DiskStep::Lose => {
-            judged.refusals.extend(served(&statuses, &disks));
-            judged.refusals.extend(needed(map, said, &disks));
+            verdict.refusals.extend(served(&statuses, &disks));
+            verdict.refusals.extend(needed(map, said, &disks));
         }
         DiskStep::LoseAnyway => {
-            judged.refusals.extend(served(&statuses, &disks));
-            judged.refusals.extend(expected(&statuses, said, &disks));
-            judged.remarks.extend(given_up(map, said, &disks));
+            verdict.refusals.extend(served(&statuses, &disks));
+            verdict.refusals.extend(expected(&statuses, said, &disks));
+            verdict.remarks.extend(given_up(map, said, &disks));
         }
         DiskStep::Drain | DiskStep::Undrain | DiskStep::Remove => {}
     }
-    if change.step == DiskStep::Drain && !judged.refusals.is_empty() {
-        judged.remarks.extend(
+    if change.step == DiskStep::Drain && !verdict.refusals.is_empty() {
+        verdict.remarks.extend(
             disks.iter().filter(|disk| drains(map, **disk)).map(|disk| {
                 format!("disk {disk} is already draining and continues to drain (cancel with `ashlar disk undrain`)")
             }),
         );
     }
-    judged
+    verdict
 }
 
 fn shared_device(map: &ClusterMap, devices: &Devices, leaving: &[DiskId]) -> Option<String> {
@@ -178,7 +178,7 @@ fn served(statuses: &Statuses, disks: &BTreeSet<DiskId>) -> Vec<String> {
 
 /// Refusals for the disks that may return soon. Accepting data loss is irreversible, so it needs
 /// more caution than declaring a disk dead, which only costs a rebuild.
-fn expected(statuses: &Statuses, said: &Said, disks: &BTreeSet<DiskId>) -> Vec<String> {
+fn expected(statuses: &Statuses, said: &Observed, disks: &BTreeSet<DiskId>) -> Vec<String> {
     let mut expected = Vec::new();
     for disk in disks {
         let status = statuses.0.get(disk);
@@ -198,10 +198,10 @@ fn expected(statuses: &Statuses, said: &Said, disks: &BTreeSet<DiskId>) -> Vec<S
 }
 
 /// A refusal if some group is unreadable without these disks.
-fn needed(map: &ClusterMap, said: &Said, disks: &BTreeSet<DiskId>) -> Option<String> {
+fn needed(map: &ClusterMap, said: &Observed, disks: &BTreeSet<DiskId>) -> Option<String> {
     let left = |group: &PlacementGroup| said.left_in(group);
     let group = broken_groups(map, disks, &left).next()?;
-    let why = match (is_remains(group), left(group)) {
+    let why = match (is_closed_without_parity(group), left(group)) {
         (false, _) => format!(
             "some {} placement groups are unreadable without these disks: bring one of them back first",
             group.profile
@@ -221,7 +221,7 @@ fn needed(map: &ClusterMap, said: &Said, disks: &BTreeSet<DiskId>) -> Option<Str
 }
 
 /// Describes the data loss that the operator accepts.
-fn given_up(map: &ClusterMap, said: &Said, disks: &BTreeSet<DiskId>) -> Option<String> {
+fn given_up(map: &ClusterMap, said: &Observed, disks: &BTreeSet<DiskId>) -> Option<String> {
     let lost = broken_groups(map, disks, &|group| said.left_in(group)).count();
     (lost > 0).then(|| {
         format!(
@@ -295,7 +295,7 @@ impl Statuses {
 
     /// Whether slots may move to a disk.
     fn takes(&self, disk: DiskId) -> bool {
-        self.0.get(&disk).is_some_and(|status| status.writable && room(status) > 0)
+        self.0.get(&disk).is_some_and(|status| status.writable && move_budget(status) > 0)
     }
 
     /// The time that a disk needs to receive `bytes` at its rate limit for moves.
@@ -311,10 +311,10 @@ impl Statuses {
 
 fn forecast(
     map: &ClusterMap,
-    said: &Said,
+    said: &Observed,
     statuses: &Statuses,
     disks: &BTreeSet<DiskId>,
-    judged: &mut DisksChange,
+    verdict: &mut DisksChange,
 ) {
     // Include the disks that are already draining.
     let draining = map.disks.values().filter(|disk| disk.state == DiskState::Draining);
@@ -323,24 +323,24 @@ fn forecast(
     let takes = |disk| statuses.takes(disk);
     let found =
         Planner::new(map, &said.devices).with_sizes(&said.sizes).drain_forecast(&together, &takes);
-    judged.slots = disks.iter().map(|&disk| slots_on(map, disk) as u64).sum();
-    judged.bytes = disks.iter().map(|&disk| statuses.shard_bytes(disk)).sum();
-    judged.refusals.extend(dangers(&found));
+    verdict.slots = disks.iter().map(|&disk| slots_on(map, disk) as u64).sum();
+    verdict.bytes = disks.iter().map(|&disk| statuses.shard_bytes(disk)).sum();
+    verdict.refusals.extend(dangers(&found));
     let taken = taken(statuses, &said.sizes, &together, &found);
-    judged.refusals.extend(narrow(map, statuses, &taken));
-    judged.seconds =
+    verdict.refusals.extend(space_refusals(map, statuses, &taken));
+    verdict.seconds =
         taken.iter().map(|(to, bytes)| statuses.seconds(*to, *bytes)).max().unwrap_or(0);
     let is_used = |disk: &&Disk| disk.state == DiskState::Healthy && !together.contains(&disk.id);
     for disk in map.disks.values().filter(is_used).filter(|disk| !takes(disk.id)) {
-        judged.remarks.push(format!(
+        verdict.remarks.push(format!(
             "disk {} of {} will receive no data: it is unreachable, read-only or nearly full",
             disk.id, disk.node
         ));
     }
-    judged.remarks.extend(margins("node", &found.nodes));
-    judged.remarks.extend(margins("zone", &found.zones));
+    verdict.remarks.extend(margins("node", &found.nodes));
+    verdict.remarks.extend(margins("zone", &found.zones));
     for disk in disks.iter().filter(|disk| !statuses.0.contains_key(disk)) {
-        judged.remarks.push(format!(
+        verdict.remarks.push(format!(
             "the node of disk {disk} is unreachable: the estimate excludes this disk, and its slots move when the node returns"
         ));
     }
@@ -365,7 +365,7 @@ fn dangers(found: &DrainForecast) -> Vec<String> {
 }
 
 /// The bytes that a disk can receive before it is too full for moves ([`Client::takes_moves`]).
-fn room(status: &DiskStatus) -> u64 {
+fn move_budget(status: &DiskStatus) -> u64 {
     let kept = status.capacity_bytes / 1000 * u64::from(ROOM_FOR_MOVES_PER_MILLE);
     status.free_bytes.saturating_sub(kept)
 }
@@ -388,10 +388,14 @@ fn taken(
 }
 
 /// Refusals for the destinations that lack free space.
-fn narrow(map: &ClusterMap, statuses: &Statuses, taken: &BTreeMap<DiskId, u64>) -> Vec<String> {
+fn space_refusals(
+    map: &ClusterMap,
+    statuses: &Statuses,
+    taken: &BTreeMap<DiskId, u64>,
+) -> Vec<String> {
     let is_narrow = |(&to, &needed): (&DiskId, &u64)| {
         let node = map.disks.get(&to)?.node;
-        let free = room(statuses.0.get(&to)?);
+        let free = move_budget(statuses.0.get(&to)?);
         (needed > free).then(|| {
             format!(
                 "disk {to} of {node} would receive {needed} bytes but has only {free} bytes free: add disks first"
@@ -436,8 +440,8 @@ mod tests {
         step: DiskStep,
     ) -> Vec<String> {
         let disks = disks.iter().map(|&id| DiskId(id)).collect();
-        let said = Said { answers: answers.to_vec(), ..Said::default() };
-        judge(map, &said, &ChangeDisks { disks, step, dry_run: true }).refusals
+        let said = Observed { answers: answers.to_vec(), ..Observed::default() };
+        validate(map, &said, &ChangeDisks { disks, step, dry_run: true }).refusals
     }
 
     /// Node replies in which every disk has these sizes.
@@ -505,9 +509,9 @@ mod tests {
         let map = cluster(&["a", "a", "b", "b", "c", "c"]);
         let wide = answers(&map, 1 << 30, 1 << 39);
         assert_eq!(asked(&map, &wide, &[10], DiskStep::Drain), Vec::<String>::new());
-        let narrow = asked(&map, &answers(&map, 1 << 39, 1 << 36), &[10], DiskStep::Drain);
-        assert!(narrow.iter().all(|why| why.contains("bytes free")), "{narrow:?}");
-        assert!(!narrow.is_empty());
+        let refusals = asked(&map, &answers(&map, 1 << 39, 1 << 36), &[10], DiskStep::Drain);
+        assert!(refusals.iter().all(|why| why.contains("bytes free")), "{refusals:?}");
+        assert!(!refusals.is_empty());
     }
 
     #[test]
@@ -521,13 +525,13 @@ mod tests {
             status.move_bytes_per_second = 1 << 20;
         }
         let change = ChangeDisks { disks: vec![DiskId(10)], step: DiskStep::Drain, dry_run: true };
-        let judged = judge(&map, &Said { answers: some, ..Said::default() }, &change);
+        let verdict = validate(&map, &Observed { answers: some, ..Observed::default() }, &change);
         // 1 GiB over the nine disks that take slots, of which one gets more than the others
-        assert!((1024 / 9..1024).contains(&judged.seconds), "{}", judged.seconds);
-        assert_eq!(judged.refusals, Vec::<String>::new(), "the others have room");
+        assert!((1024 / 9..1024).contains(&verdict.seconds), "{}", verdict.seconds);
+        assert_eq!(verdict.refusals, Vec::<String>::new(), "the others have room");
         let said =
-            judged.remarks.iter().filter(|remark| remark.contains("will receive no data")).count();
-        assert_eq!(said, 2, "{:?}", judged.remarks);
+            verdict.remarks.iter().filter(|remark| remark.contains("will receive no data")).count();
+        assert_eq!(said, 2, "{:?}", verdict.remarks);
     }
 
     #[test]
@@ -564,17 +568,17 @@ mod tests {
     fn l1_an_operator_may_give_up_what_only_lost_disks_could_bring_back() {
         let map = cluster(&["a", "a", "b", "b", "c", "c"]);
         let answers = answers(&map, 0, 1 << 40);
-        let judged = |answers: &[PingReply], disks: &[u128]| {
+        let verdict = |answers: &[PingReply], disks: &[u128]| {
             let disks = disks.iter().map(|&id| DiskId(id)).collect();
-            let said = Said { answers: answers.to_vec(), ..Said::default() };
-            judge(&map, &said, &ChangeDisks { disks, step: DiskStep::LoseAnyway, dry_run: true })
+            let said = Observed { answers: answers.to_vec(), ..Observed::default() };
+            validate(&map, &said, &ChangeDisks { disks, step: DiskStep::LoseAnyway, dry_run: true })
         };
         let half = [10, 11, 20, 21, 30, 31];
-        let lost = judged(&[], &half);
+        let lost = verdict(&[], &half);
         assert_eq!(lost.refusals, Vec::<String>::new());
         assert!(lost.remarks[0].contains("is lost permanently"), "{lost:?}");
-        assert_eq!(judged(&[], &[10]), DisksChange::default(), "nothing is lost");
-        let served = judged(&answers, &half).refusals;
+        assert_eq!(verdict(&[], &[10]), DisksChange::default(), "nothing is lost");
+        let served = verdict(&answers, &half).refusals;
         assert_eq!(served.len(), 6, "whatever is accepted: {served:?}");
     }
 
@@ -584,13 +588,14 @@ mod tests {
         let map = cluster(&["a", "a", "b", "b", "c", "c"]);
         let half = [10, 11, 20, 21, 30, 31].map(DiskId);
         let change = |step| ChangeDisks { disks: half.to_vec(), step, dry_run: true };
-        let refusals = |said: &Said| judge(&map, said, &change(DiskStep::LoseAnyway)).refusals;
-        let mut said = Said { lately: [DiskId(10)].into(), ..Said::default() };
+        let refusals =
+            |said: &Observed| validate(&map, said, &change(DiskStep::LoseAnyway)).refusals;
+        let mut said = Observed { lately: [DiskId(10)].into(), ..Observed::default() };
         let slow = refusals(&said);
         assert!(slow.len() == 1 && slow[0].contains("5 minutes ago"), "{slow:?}");
         let disk = DiskId(20).0.to_be_bytes().to_vec().into();
         let status = DiskStatus { disk, out: true, opening: true, ..DiskStatus::default() };
-        said = Said::default();
+        said = Observed::default();
         said.answers.push(PingReply { disks: vec![status], ..PingReply::default() });
         let opening = refusals(&said);
         assert!(opening.len() == 1 && opening[0].contains("still being opened"), "{opening:?}");
@@ -607,7 +612,8 @@ mod tests {
         map.groups.insert(id, remains);
         let disks = vec![DiskId(10)];
         let change = ChangeDisks { disks, step: DiskStep::Lose, dry_run: true };
-        let refusals = |report| judge(&map, &Said { report, ..Said::default() }, &change).refusals;
+        let refusals =
+            |report| validate(&map, &Observed { report, ..Observed::default() }, &change).refusals;
         let counted = |closed: &[(PgId, u64)]| {
             Some(AuditReport { closed: closed.iter().copied().collect(), ..AuditReport::default() })
         };

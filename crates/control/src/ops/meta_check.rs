@@ -1,7 +1,7 @@
 //! Operator reports on the metadata: the verification of a range's replicas, and the apply versions
 //! in use.
 
-use crate::ranges::raise::{Told, ask_all, relevant};
+use crate::ranges::raise::{NodeReply, ask_all, relevant};
 use ashlar_client::{Client, Failure};
 use ashlar_types::{
     ApplyVersions, Node, NodeId, NodeVersions, RangeDescriptor, RangeId, ReplicaReport, Versioned,
@@ -72,12 +72,13 @@ pub async fn versions(client: &Client) -> Result<VersionsReport, Failure> {
     let told = ask_all(client, &map).await;
     // With a node that predates apply versions, nothing has been raised. As root leader it would
     // also reject the query.
-    let is_of_before = |(_, said): &Told<'_>| said.as_ref().is_ok_and(NodeVersions::is_of_before);
+    let is_of_before =
+        |(_, said): &NodeReply<'_>| said.as_ref().is_ok_and(NodeVersions::is_of_before);
     let used = match told.iter().any(is_of_before) {
         true => ApplyVersions::FIRST,
         false => client.apply_versions().await?,
     };
-    let advised = |(node, said): Told<'_>| (node.id, said.map_err(|why| advice(node, &why)));
+    let advised = |(node, said): NodeReply<'_>| (node.id, said.map_err(|why| advice(node, &why)));
     let nodes = relevant(told, used).into_iter().map(advised).collect();
     let ranges = client.ranges_now().await?;
     let asked = ranges.into_iter().map(|range| behind(client, range, used.ranges));

@@ -51,14 +51,14 @@ impl Splitter {
             return Ok(Some(Outgrown { by: "bytes", at }));
         }
         match meta.busy_at(range, busy) {
-            Some(at) if self.is_room_for_another().await => Ok(Some(Outgrown { by: "load", at })),
+            Some(at) if self.may_add_busy_range().await => Ok(Some(Outgrown { by: "load", at })),
             _ => Ok(None),
         }
     }
 
     /// Whether a range is too busy to merge. Even an empty range can be, through lookups of absent
     /// keys.
-    pub(crate) fn is_asked_much(&self, range: RangeId) -> bool {
+    pub(crate) fn is_too_busy_to_merge(&self, range: RangeId) -> bool {
         self.limits.would_split_again(self.leading.meta.pace(range))
     }
 
@@ -69,7 +69,7 @@ impl Splitter {
         }
     }
 
-    async fn is_room_for_another(&self) -> bool {
+    async fn may_add_busy_range(&self) -> bool {
         let nodes = self.client.leaders_now().await;
         let loads = nodes.values().flat_map(|node| {
             node.paces

@@ -35,7 +35,7 @@ impl Splitter {
                 Ok(())
             }
             Some(DueMerge::TellJoin) if bug!("merge-reported-only-by-its-leader") => Ok(()),
-            Some(DueMerge::TellJoin) => self.tell_merge(range).await,
+            Some(DueMerge::TellJoin) => self.report_merge(range).await,
             Some(DueMerge::Join(ended)) => self.join(range, ended).await,
             None => Ok(()),
         }
@@ -68,13 +68,13 @@ impl Splitter {
             Outcome::Applied(_) => {
                 metrics::counter!("ashlar_range_merges_total").increment(1);
                 tracing::info!(%range, %ended, "merged a range into its neighbour");
-                self.tell_merge(range).await
+                self.report_merge(range).await
             }
             Outcome::Refused(refusal) => Err(NotNow(refusal.to_string())),
         }
     }
 
-    async fn tell_merge(&self, range: RangeId) -> Result<(), NotNow> {
+    async fn report_merge(&self, range: RangeId) -> Result<(), NotNow> {
         let Some(done) = self.merge_state(range).await?.untold else { return Ok(()) };
         let gone = done.gone;
         if !bug!("merged-and-not-told") {
@@ -94,8 +94,8 @@ impl Splitter {
         let is_small = !self.empty_after.is_zero()
             && meta.descriptor(range).is_some_and(|own| !own.interval.start.key.is_empty())
             && self.has_few_objects(state);
-        let is_idle =
-            !self.is_asked_much(range) && (state.objects == 0 || meta.pace(range) <= IDLE_PACE_MAX);
+        let is_idle = !self.is_too_busy_to_merge(range)
+            && (state.objects == 0 || meta.pace(range) <= IDLE_PACE_MAX);
         if !(is_small && is_idle) {
             self.ends.forget(range);
             self.ends.revisit(range, is_small.then(|| now + PACE_CHECK_EVERY));
@@ -114,7 +114,7 @@ impl Splitter {
         if !self.can_move_rows(range, state).await? {
             // Only a change of the range can help.
             self.ends.revisit(range, None);
-        } else if self.neighbour_has_room(range, state.objects).await?
+        } else if self.neighbour_can_absorb(range, state.objects).await?
             && (state.objects == 0 || self.all_nodes_have_space().await)
         {
             Box::pin(self.client.begin_merge_with_rows(range)).await?;
@@ -157,7 +157,7 @@ impl Splitter {
     }
 
     /// Whether the merged range would stay well below the limit on objects.
-    async fn neighbour_has_room(&self, range: RangeId, objects: u64) -> Result<bool, NotNow> {
+    async fn neighbour_can_absorb(&self, range: RangeId, objects: u64) -> Result<bool, NotNow> {
         let limit = self.limits.objects_max;
         if objects == 0 || limit == 0 {
             return Ok(true);

@@ -47,7 +47,7 @@ impl PastWrites {
         lasting: Duration,
         now: Monotonic,
     ) {
-        self.now = said_of_all(ranges, leaders).unwrap_or_default();
+        self.now = reported_rates(ranges, leaders).unwrap_or_default();
         if self.now.is_empty() || lasting.is_zero() {
             return;
         }
@@ -99,7 +99,10 @@ impl Part {
 
 /// The rates of all ranges. `None` if one is missing, because it has no leader or an older release
 /// leads it: that range could be the busiest.
-fn said_of_all(ranges: &[RangeReplicas], leaders: &BTreeMap<NodeId, LeaderNode>) -> Option<Writes> {
+fn reported_rates(
+    ranges: &[RangeReplicas],
+    leaders: &BTreeMap<NodeId, LeaderNode>,
+) -> Option<Writes> {
     let said = leaders.values().flat_map(|node| &node.writes);
     let said: Writes = said.map(|(&range, &writes)| (range, writes)).collect();
     let is_said = |one: &RangeReplicas| one.has_ended() || said.contains_key(&one.range.id);

@@ -133,10 +133,10 @@ fn starts(map: &ClusterMap) -> Vec<(NodeId, u64)> {
 }
 
 /// A node and the versions that it reports.
-pub(crate) type Told<'a> = (&'a Node, Result<NodeVersions, String>);
+pub(crate) type NodeReply<'a> = (&'a Node, Result<NodeVersions, String>);
 
 /// Requests the supported versions from every node.
-pub(crate) async fn ask_all<'a>(client: &Client, map: &'a ClusterMap) -> Vec<Told<'a>> {
+pub(crate) async fn ask_all<'a>(client: &Client, map: &'a ClusterMap) -> Vec<NodeReply<'a>> {
     join_all(map.nodes.values().map(|node| async move { (node, client.versions_of(node).await) }))
         .await
 }
@@ -144,7 +144,7 @@ pub(crate) async fn ask_all<'a>(client: &Client, map: &'a ClusterMap) -> Vec<Tol
 /// Keeps the nodes that must support a raise. A node that joined but never ran holds nothing and
 /// may never start; if it does, it exits when its release is too old. A listed voter always counts,
 /// because an initial member can vote before the root registers its start.
-fn counted<'a>(mut told: Vec<Told<'a>>, directory: &ReplicaDirectory) -> Vec<Told<'a>> {
+fn counted<'a>(mut told: Vec<NodeReply<'a>>, directory: &ReplicaDirectory) -> Vec<NodeReply<'a>> {
     let holds = |node: NodeId| directory.ranges.iter().any(|one| one.names(node));
     told.retain(|(node, said)| node.incarnation > 0 || said.is_ok() || holds(node.id));
     told
@@ -153,7 +153,7 @@ fn counted<'a>(mut told: Vec<Told<'a>>, directory: &ReplicaDirectory) -> Vec<Tol
 /// The versions that all these nodes support, or an error naming a node that has not confirmed
 /// them. A reply counts only for the registered incarnation, since another may run a different
 /// release.
-fn common(told: &[Told<'_>]) -> Result<ApplyVersions, String> {
+fn common(told: &[NodeReply<'_>]) -> Result<ApplyVersions, String> {
     let mut all: Option<ApplyVersions> = None;
     for (node, said) in told {
         let known = supported(node, said)?;
@@ -177,13 +177,13 @@ fn supported(node: &Node, said: &Result<NodeVersions, String>) -> Result<ApplyVe
 }
 
 /// The metadata nodes, and the other nodes that prevent a raise above `used`.
-pub(crate) fn relevant(told: Vec<Told<'_>>, used: ApplyVersions) -> Vec<Told<'_>> {
+pub(crate) fn relevant(told: Vec<NodeReply<'_>>, used: ApplyVersions) -> Vec<NodeReply<'_>> {
     let (mut shown, others): (Vec<_>, Vec<_>) =
         told.into_iter().partition(|(node, _)| node.roles.contains(&Role::Meta));
     if let Ok(possible) = common(&shown)
         && !used.include(&possible)
     {
-        let allows = |(node, said): &Told<'_>| {
+        let allows = |(node, said): &NodeReply<'_>| {
             supported(node, said).is_ok_and(|known| known.include(&possible))
         };
         shown.extend(others.into_iter().filter(|other| !allows(other)));

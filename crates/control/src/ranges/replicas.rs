@@ -32,7 +32,7 @@ const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 const PLAN_EVERY: Duration = Duration::from_secs(1);
 /// A move that takes longer is cancelled, and its target is avoided for the same time. A range has
 /// at most a few hundred MiB, which take about a minute on a slow link.
-const MOVE_PATIENCE: Duration = Duration::from_secs(600);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Leaders are spread only after they have been stable for this long, so that a series of elections
 /// or node starts can finish first.
 const LEADERS_CALM: Duration = Duration::from_secs(5);
@@ -165,14 +165,14 @@ impl Replicator {
             seen.answered.insert(*node, now);
         }
         seen.mark_slow(&mut leaders, self.leading.node, now);
-        for step in seen.too_long(&directory, now) {
+        for step in seen.timed_out_moves(&directory, now) {
             tracing::warn!(%step, "replica move timed out and is cancelled; check the target node's health and free space");
             self.take(ReplicaStep::Cancel(step)).await;
         }
         let drained = directory.drained.iter().copied().collect();
         let silence = |node| now - seen.answered.get(&node).map_or(since, |&seen| seen.max(since));
         let mut nodes = standing(&map, &drained, &silence, self.lost_after, &leaders);
-        seen.shun(&mut nodes, now);
+        seen.avoid_failed_targets(&mut nodes, now);
         let moving = directory.ranges.iter().filter(|one| one.moving.is_some()).count();
         metrics::gauge!("ashlar_replica_moves_running")
             .set(f64::from(u32::try_from(moving).unwrap_or(u32::MAX)));
@@ -321,7 +321,11 @@ impl Balanced {
 impl Seen {
     /// Returns the moves that have timed out, and records their targets. Even a responsive target
     /// can be unable to take a replica, for example because its disk is full.
-    fn too_long(&mut self, directory: &ReplicaDirectory, now: Monotonic) -> Vec<ReplicaMove> {
+    fn timed_out_moves(
+        &mut self,
+        directory: &ReplicaDirectory,
+        now: Monotonic,
+    ) -> Vec<ReplicaMove> {
         let moving = directory.ranges.iter().filter_map(|one| one.moving.clone());
         let before = std::mem::take(&mut self.moving);
         for step in moving {
@@ -330,7 +334,7 @@ impl Seen {
             self.moving.insert(step.range, (step, since));
         }
         let is_late = |(step, since): &(ReplicaMove, Monotonic)| {
-            (now - *since >= MOVE_PATIENCE).then(|| step.clone())
+            (now - *since >= MOVE_TIMEOUT).then(|| step.clone())
         };
         let late: Vec<ReplicaMove> = self.moving.values().filter_map(is_late).collect();
         self.failed.extend(late.iter().flat_map(|step| &step.to).map(|&node| (node, now)));
@@ -371,11 +375,11 @@ impl Seen {
     }
 
     /// Marks the targets of recently failed moves as silent, so that they receive no replicas.
-    fn shun(&self, nodes: &mut BTreeMap<NodeId, ReplicaNode>, now: Monotonic) {
+    fn avoid_failed_targets(&self, nodes: &mut BTreeMap<NodeId, ReplicaNode>, now: Monotonic) {
         for (node, when) in &self.failed {
             if let Some(node) = nodes.get_mut(node)
                 && node.state == ReplicaNodeState::Well
-                && now - *when < MOVE_PATIENCE
+                && now - *when < MOVE_TIMEOUT
             {
                 node.state = ReplicaNodeState::Silent;
             }
@@ -443,17 +447,21 @@ mod tests {
             drained: Vec::new(),
         };
         let mut seen = Seen::default();
-        assert_eq!(seen.too_long(&directory(Some(step(two))), at(0)), []);
-        assert_eq!(seen.too_long(&directory(Some(step(NodeId(3)))), at(599)), [], "another one");
-        assert_eq!(seen.too_long(&directory(Some(step(two))), at(600)), []);
-        assert_eq!(seen.too_long(&directory(Some(step(two))), at(1_200)), [step(two)]);
-        assert_eq!(seen.too_long(&directory(None), at(1_201)), []);
+        assert_eq!(seen.timed_out_moves(&directory(Some(step(two))), at(0)), []);
+        assert_eq!(
+            seen.timed_out_moves(&directory(Some(step(NodeId(3)))), at(599)),
+            [],
+            "another one"
+        );
+        assert_eq!(seen.timed_out_moves(&directory(Some(step(two))), at(600)), []);
+        assert_eq!(seen.timed_out_moves(&directory(Some(step(two))), at(1_200)), [step(two)]);
+        assert_eq!(seen.timed_out_moves(&directory(None), at(1_201)), []);
         let well =
             |zone: &str| ReplicaNode { zone: zone.to_owned(), state: ReplicaNodeState::Well };
         let mut nodes = BTreeMap::from([(one, well("a")), (two, well("b"))]);
-        seen.shun(&mut nodes, at(1_800));
+        seen.avoid_failed_targets(&mut nodes, at(1_800));
         assert!(nodes.values().all(|node| node.state == ReplicaNodeState::Well));
-        seen.shun(&mut nodes, at(1_799));
+        seen.avoid_failed_targets(&mut nodes, at(1_799));
         assert_eq!(nodes[&two].state, ReplicaNodeState::Silent);
         assert_eq!(nodes[&one].state, ReplicaNodeState::Well);
     }

@@ -27,26 +27,28 @@ const ROUND_EVERY: Duration = Duration::from_millis(500);
 /// splits, because a range joins no keys until its last split is finished. Apply rejects
 /// conflicting entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Duty {
+pub(crate) enum RangeTask {
     Merge,
     Split,
 }
 
 /// The running tasks.
 #[derive(Default)]
-pub(crate) struct Underway(BTreeSet<(RangeId, Duty)>);
+pub(crate) struct Underway(BTreeSet<(RangeId, RangeTask)>);
 
 impl Underway {
     /// Registers and yields the tasks of a range that are not running yet.
-    fn begin(&mut self, range: RangeId) -> impl Iterator<Item = Duty> {
-        [Duty::Merge, Duty::Split].into_iter().filter(move |duty| self.0.insert((range, *duty)))
+    fn begin(&mut self, range: RangeId) -> impl Iterator<Item = RangeTask> {
+        [RangeTask::Merge, RangeTask::Split]
+            .into_iter()
+            .filter(move |duty| self.0.insert((range, *duty)))
     }
 
     fn has(&self, range: RangeId) -> bool {
-        self.0.contains(&(range, Duty::Merge)) || self.0.contains(&(range, Duty::Split))
+        self.0.contains(&(range, RangeTask::Merge)) || self.0.contains(&(range, RangeTask::Split))
     }
 
-    fn end(&mut self, done: (RangeId, Duty)) {
+    fn end(&mut self, done: (RangeId, RangeTask)) {
         self.0.remove(&done);
     }
 }
@@ -55,7 +57,7 @@ impl Underway {
 #[derive(Default)]
 pub(crate) struct Rounds {
     /// Each also returns whether it succeeded.
-    running: FuturesUnordered<BoxFuture<'static, (RangeId, Duty, bool)>>,
+    running: FuturesUnordered<BoxFuture<'static, (RangeId, RangeTask, bool)>>,
     underway: Underway,
     changes: Option<RangeChanges>,
     /// Ranges whose visit failed, or that changed during it.
@@ -115,7 +117,7 @@ impl Worker for Arc<Splitter> {
             }
             for duty in underway.begin(range) {
                 let splitter = self.clone();
-                running.push(Box::pin(async move { splitter.look_after(range, duty).await }));
+                running.push(Box::pin(async move { splitter.run_task(range, duty).await }));
             }
         }
         Ok(Next::Regular)
@@ -123,10 +125,10 @@ impl Worker for Arc<Splitter> {
 }
 
 impl Splitter {
-    async fn look_after(&self, range: RangeId, duty: Duty) -> (RangeId, Duty, bool) {
+    async fn run_task(&self, range: RangeId, duty: RangeTask) -> (RangeId, RangeTask, bool) {
         let done = match duty {
-            Duty::Merge => self.merge(range).await,
-            Duty::Split => self.get_on(range).await,
+            RangeTask::Merge => self.merge(range).await,
+            RangeTask::Split => self.advance_split(range).await,
         };
         let is_done = done.is_ok();
         if let Err(NotNow(why)) = done {
@@ -135,7 +137,7 @@ impl Splitter {
         (range, duty, is_done)
     }
 
-    async fn get_on(&self, range: RangeId) -> Result<(), NotNow> {
+    async fn advance_split(&self, range: RangeId) -> Result<(), NotNow> {
         // Unless a split is under way, the local state will do: whatever begins below is checked by the log.
         let state = match self.leading.meta.peek(range, RangeQuery::SplitState).await {
             Ok(RangeAnswer::SplitState(state))
@@ -147,14 +149,14 @@ impl Splitter {
         };
         // Report first: requests for the new range are misrouted until the root knows of it.
         if !state.untold.is_empty() && !bug!("split-reported-only-by-its-leader") {
-            self.tell(range, &state).await?;
+            self.report_splits(range, &state).await?;
         }
         if state.more_steps {
             self.step(range).await?;
         }
         if let Some(split) = state.prepared {
-            self.part(range, split).await?;
-            return self.tell(range, &self.state(range).await?).await;
+            self.complete_split(range, split).await?;
+            return self.report_splits(range, &self.state(range).await?).await;
         }
         self.let_expire(range).await?;
         // Requests are waiting for an ended neighbour's keys, so join them before splitting or
@@ -182,7 +184,7 @@ impl Splitter {
 
     /// Completes a prepared split if the root is reachable, so that the new range can be reported.
     /// The check is made here because the preparation may have taken long.
-    async fn part(&self, range: RangeId, split: SplitAt) -> Result<(), NotNow> {
+    async fn complete_split(&self, range: RangeId, split: SplitAt) -> Result<(), NotNow> {
         self.client.ranges_now().await?;
         match self.execute(range, RangeOp::Split(split.clone())).await? {
             Outcome::Applied(_) => {
@@ -206,7 +208,7 @@ impl Splitter {
     }
 
     /// Reports completed splits to the root, which accepts them only in epoch order.
-    async fn tell(&self, range: RangeId, state: &SplitState) -> Result<(), NotNow> {
+    async fn report_splits(&self, range: RangeId, state: &SplitState) -> Result<(), NotNow> {
         for done in &state.untold {
             let child = done.right.id;
             if !bug!("split-and-not-told") {
@@ -248,11 +250,11 @@ mod tests {
         let (range, other) = (RangeId(1), RangeId(2));
         let mut underway = Underway::default();
         let mut begun = |range| underway.begin(range).collect::<Vec<_>>();
-        assert_eq!(begun(range), [Duty::Merge, Duty::Split]);
+        assert_eq!(begun(range), [RangeTask::Merge, RangeTask::Split]);
         assert_eq!((begun(range), begun(other).len()), (vec![], 2));
         // The merge is still waiting for the neighbour's replicas to be removed.
-        underway.end((range, Duty::Split));
+        underway.end((range, RangeTask::Split));
         let again: Vec<_> = underway.begin(range).collect();
-        assert_eq!(again, [Duty::Split]);
+        assert_eq!(again, [RangeTask::Split]);
     }
 }

@@ -79,13 +79,13 @@ impl Timekeeper {
         if !self.leading.root() {
             if advanced.take().is_some() {
                 // Reset the gauges: the new root leader reports them now.
-                tell_distance(known_ms, known_ms);
+                report_skew(known_ms, known_ms);
             }
         } else if known_ms == 0 || advanced.is_some_and(|since| now - since >= ADVANCE_EVERY) {
             let gone = advanced.map_or(Duration::ZERO, |since| now - since);
             if let Some(clock_ms) = median(&clocks(&self.client, known_ms).await?) {
                 let now_ms = next_time(known_ms, gone, clock_ms);
-                tell_distance(clock_ms, now_ms);
+                report_skew(clock_ms, now_ms);
                 self.client.advance_time(now_ms).await?;
                 known_ms = known_ms.max(now_ms);
                 *advanced = Some(now);
@@ -147,7 +147,7 @@ fn time_when_heard(step_ms: u64, clock_ms: u64) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeNow {
     /// The time set by the last step, or 0 in a new cluster.
-    told_ms: u64,
+    last_step_ms: u64,
     /// The latest time that a step could set now.
     pub(crate) now_ms: u64,
     /// The median clock.
@@ -159,27 +159,33 @@ pub struct TimeNow {
 impl TimeNow {
     /// Reads the root's time and the clocks of all metadata nodes.
     pub async fn ask(client: &Client) -> Result<Self, Failure> {
-        let told_ms = client.cluster_time().await?;
-        Ok(Self::of(told_ms, median(&clocks(client, told_ms).await?)))
+        let last_step_ms = client.cluster_time().await?;
+        Ok(Self::of(last_step_ms, median(&clocks(client, last_step_ms).await?)))
     }
 
     /// Like [`Self::ask`], but accepts a sample that agrees with cluster time. A sample may be a minority, so no object may
     /// expire by it.
     pub(crate) async fn sample(client: &Client) -> Result<Self, Failure> {
-        let told_ms = client.cluster_time().await?;
-        if let Some(clock_ms) = Box::pin(sampled_clock(client, told_ms)).await {
-            return Ok(Self::of(told_ms, Some(clock_ms)));
+        let last_step_ms = client.cluster_time().await?;
+        if let Some(clock_ms) = Box::pin(sampled_clock(client, last_step_ms)).await {
+            return Ok(Self::of(last_step_ms, Some(clock_ms)));
         }
-        Ok(Self::of(told_ms, median(&clocks(client, told_ms).await?)))
+        Ok(Self::of(last_step_ms, median(&clocks(client, last_step_ms).await?)))
     }
 
     /// Without a median `clock_ms`, assumes that a whole step has elapsed, unless the cluster has
     /// no time.
-    pub(crate) fn of(told_ms: u64, clock_ms: Option<u64>) -> Self {
-        let latest = || if told_ms == 0 { 0 } else { told_ms.saturating_add(millis(STEP_MAX)) };
+    pub(crate) fn of(last_step_ms: u64, clock_ms: Option<u64>) -> Self {
+        let latest =
+            || if last_step_ms == 0 { 0 } else { last_step_ms.saturating_add(millis(STEP_MAX)) };
         let is_measured = clock_ms.is_some();
         let clock_ms = clock_ms.unwrap_or_else(latest);
-        Self { told_ms, now_ms: next_time(told_ms, STEP_MAX, clock_ms), clock_ms, is_measured }
+        Self {
+            last_step_ms,
+            now_ms: next_time(last_step_ms, STEP_MAX, clock_ms),
+            clock_ms,
+            is_measured,
+        }
     }
 
     /// Whether a time is available. A new cluster waits for the clocks of most initial members.
@@ -191,7 +197,7 @@ impl TimeNow {
     /// the last step and the median clock. 0 if too few clocks answered, so that no date has
     /// passed.
     pub(crate) fn for_dates(self) -> u64 {
-        if self.is_measured { self.told_ms.min(self.clock_ms) } else { 0 }
+        if self.is_measured { self.last_step_ms.min(self.clock_ms) } else { 0 }
     }
 
     /// The time by which lifecycle rules are due: no later than cluster time or most clocks.
@@ -212,7 +218,7 @@ impl TimeNow {
 
     /// The duration, counted from the root's last step, that ends `span` from now.
     pub(crate) fn counted_from_step(self, span: Duration) -> Duration {
-        Duration::from_millis(self.after(span).saturating_sub(self.told_ms))
+        Duration::from_millis(self.after(span).saturating_sub(self.last_step_ms))
     }
 }
 
@@ -259,7 +265,7 @@ pub(crate) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn tell_distance(clock_ms: u64, time_ms: u64) {
+fn report_skew(clock_ms: u64, time_ms: u64) {
     let seconds = |span_ms: u64| u32::try_from(span_ms / 1000).unwrap_or(u32::MAX);
     let behind = seconds(clock_ms.saturating_sub(time_ms));
     let ahead = seconds(time_ms.saturating_sub(clock_ms));
@@ -384,10 +390,10 @@ mod tests {
     #[test]
     fn l1_two_hours_last_two_hours_however_far_cluster_time_is_from_the_clocks() {
         let year_ms = 365 * 24 * HOUR_MS;
-        let (told_ms, minute) = (50 * year_ms, Duration::from_secs(60));
-        for clock_ms in [told_ms - year_ms, told_ms, told_ms + year_ms] {
-            let end_ms = TimeNow::of(told_ms, Some(clock_ms)).after(Duration::from_secs(7200));
-            let mut time_ms = told_ms;
+        let (last_step_ms, minute) = (50 * year_ms, Duration::from_secs(60));
+        for clock_ms in [last_step_ms - year_ms, last_step_ms, last_step_ms + year_ms] {
+            let end_ms = TimeNow::of(last_step_ms, Some(clock_ms)).after(Duration::from_secs(7200));
+            let mut time_ms = last_step_ms;
             let lasts = (1..=1000_u64).find(|&minutes| {
                 time_ms = next_time(time_ms, minute, clock_ms + minutes * 60_000);
                 time_ms >= end_ms

@@ -30,7 +30,7 @@ impl Worker for Pauser {
     }
 
     async fn step(&mut self, is_supported: &mut Self::State, _: Step) -> anyhow::Result<Next> {
-        self.tell(self.ask(is_supported).await?);
+        self.distribute(self.ask(is_supported).await?);
         Ok(Next::Regular)
     }
 }
@@ -42,7 +42,7 @@ impl Pauser {
         if *knows { self.client.recent_pauses().await } else { Ok(Pauses::default()) }
     }
 
-    fn tell(&self, pauses: Pauses) {
+    fn distribute(&self, pauses: Pauses) {
         for kind in WorkKind::all() {
             let is_paused = pauses.of(kind).is_some();
             metrics::gauge!("ashlar_work_paused", "kind" => kind.word())

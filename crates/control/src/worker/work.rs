@@ -67,9 +67,9 @@ impl Work {
 /// The largest backlog seen for each job, in items and bytes. The map shows only the remaining
 /// work, so progress is derived from these.
 #[derive(Debug, Default)]
-pub(crate) struct Beginnings(BTreeMap<Cause, (u64, u64)>);
+pub(crate) struct PeakBacklogs(BTreeMap<Cause, (u64, u64)>);
 
-impl Beginnings {
+impl PeakBacklogs {
     /// Sets the progress of each job, and forgets the jobs that have ended.
     pub(crate) fn fill(&mut self, jobs: &mut [Job]) {
         self.0.retain(|cause, _| jobs.iter().any(|job| job.cause == *cause));
@@ -103,11 +103,11 @@ mod tests {
 
     #[test]
     fn what_is_done_is_what_was_left_when_it_began_and_is_not_any_more() {
-        let mut beginnings = Beginnings::default();
+        let mut peaks = PeakBacklogs::default();
         let mut told = |left: &[u64]| -> Vec<u64> {
             let job = |&left: &u64| Job { left, ..Job::new(Cause::of(WorkKind::Drain)) };
             let mut jobs: Vec<Job> = left.iter().map(job).collect();
-            beginnings.fill(&mut jobs);
+            peaks.fill(&mut jobs);
             jobs.into_iter().map(|job| job.done).collect()
         };
         assert_eq!(told(&[60]), [0]);

@@ -85,7 +85,7 @@ async fn sweep_disk(
         };
         let mut swept = swept.lock().await;
         for shard in shards {
-            match judge(progress, remote.map, held_below, remote.disk, &shard) {
+            match classify(progress, remote.map, held_below, remote.disk, &shard) {
                 Verdict::Orphan => {
                     let orphan = Orphan { id: shard.extent, pg: shard.pg, profile: shard.profile };
                     swept.found.add_shard(shard.bucket, orphan);
@@ -106,7 +106,7 @@ async fn sweep_disk(
 }
 
 /// Decides about an unmarked shard on `disk`.
-fn judge(
+fn classify(
     progress: &Progress,
     map: &ClusterMap,
     held_below: SessionId,
@@ -169,7 +169,7 @@ mod tests {
             let extent = ExtentId { session: SessionId(session), counter: 0 };
             let (pg, profile, bucket) = (group.id, group.profile, BucketId(1));
             let shard = HeldShard { extent, slot: Slot(0), pg, profile, bucket, damaged: false };
-            judge(&progress, map, SessionId(2), DiskId(disk), &shard)
+            classify(&progress, map, SessionId(2), DiskId(disk), &shard)
         };
         assert_eq!(verdict(&map, 2, 10), Verdict::Orphan);
         for session in [1, 3, 4] {

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The page size of the scan.
 const PAGE_EXTENTS: u32 = 1000;
 /// How long to wait for this node's map to catch up with the root's.
-const MAP_PATIENCE: Duration = Duration::from_secs(5);
+const MAP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A bucket's data under one profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ pub(super) async fn count(
     bucket: BucketId,
 ) -> Result<Vec<HeldAs>, Failure> {
     // `wanted_profile` uses this node's map, which must therefore be current.
-    client.map_after(Epoch(map.epoch.0.saturating_sub(1)), MAP_PATIENCE).await;
+    client.map_after(Epoch(map.epoch.0.saturating_sub(1)), MAP_TIMEOUT).await;
     let mut held = BTreeMap::new();
     let mut at = KeyPoint::new(bucket, []);
     loop {

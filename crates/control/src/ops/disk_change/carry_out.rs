@@ -4,7 +4,7 @@
 //! unknown outcome nothing is rolled back, because the command could still be applied after its
 //! rollback. The operator repeats the request instead, which is idempotent.
 
-use super::{ChangeDisks, DiskStep, DisksChange, GONE_AFTER, Said, judge, shared_device};
+use super::{ChangeDisks, DiskStep, DisksChange, GONE_AFTER, Observed, shared_device, validate};
 use crate::data::audit::{AuditReport, Auditor};
 use ashlar_client::{Client, Failure};
 use ashlar_placement::{Devices, SlotSizes};
@@ -83,20 +83,20 @@ pub async fn change_disks(
 ) -> Result<DisksChange, Failure> {
     let map = cluster.map_now().await?;
     let said = ask(cluster, &map, change.step).await;
-    let mut judged = judge(&map, &said, change);
+    let mut verdict = validate(&map, &said, change);
     if matches!(change.step, DiskStep::Drain | DiskStep::Remove) {
-        judged.remarks.extend(shared_device(&map, &cluster.devices(), &change.disks));
+        verdict.remarks.extend(shared_device(&map, &cluster.devices(), &change.disks));
     }
-    if change.dry_run || !judged.refusals.is_empty() {
-        return Ok(judged);
+    if change.dry_run || !verdict.refusals.is_empty() {
+        return Ok(verdict);
     }
     Ok(match change.step {
-        DiskStep::Drain => drain(cluster, &map, change, judged).await,
+        DiskStep::Drain => drain(cluster, &map, change, verdict).await,
         DiskStep::Undrain => {
-            set_all(cluster, &change.disks, DiskState::Healthy).await.into_change(judged)
+            set_all(cluster, &change.disks, DiskState::Healthy).await.into_change(verdict)
         }
         DiskStep::Remove => {
-            set_all(cluster, &change.disks, DiskState::Removed).await.into_change(judged)
+            set_all(cluster, &change.disks, DiskState::Removed).await.into_change(verdict)
         }
         DiskStep::Lose | DiskStep::LoseAnyway => lose(cluster, &said, change).await?,
     })
@@ -106,24 +106,24 @@ pub async fn change_disks(
 /// takes up to a second. Each attempt therefore validates the same replies against the newest map.
 async fn lose(
     cluster: &impl Cluster,
-    said: &Said,
+    said: &Observed,
     change: &ChangeDisks,
 ) -> Result<DisksChange, Failure> {
     let mut refused = DisksChange::default();
     for _ in 0..LOSE_TRIES_MAX {
         let map = cluster.map_now().await?;
-        let judged = judge(&map, said, change);
-        if !judged.refusals.is_empty() {
-            return Ok(judged);
+        let verdict = validate(&map, said, change);
+        if !verdict.refusals.is_empty() {
+            return Ok(verdict);
         }
         let (base, disks) = (map.epoch, change.disks.clone());
         let answer = cluster.root(RootOp::LoseDisks { base, disks }).await;
         if !matches!(answer, Err(Failure::Root(RootRefusal::StaleMap { .. }))) {
             let mut sent = Sent::default();
             sent.note(&change.disks, answer);
-            return Ok(sent.into_change(judged));
+            return Ok(sent.into_change(verdict));
         }
-        refused = judged;
+        refused = verdict;
     }
     refused.refusals.push(format!(
         "the cluster map changed during each of {LOSE_TRIES_MAX} attempts: retry when fewer slots are moving"
@@ -136,38 +136,38 @@ async fn drain(
     cluster: &impl Cluster,
     before: &ClusterMap,
     change: &ChangeDisks,
-    judged: DisksChange,
+    verdict: DisksChange,
 ) -> DisksChange {
     let state = |disk: &DiskId| before.disks.get(disk).map(|disk| disk.state);
     let drains = |disk: &&DiskId| state(disk) == Some(DiskState::Draining);
     let begin: Vec<DiskId> = change.disks.iter().filter(|disk| !drains(disk)).copied().collect();
     let sent = set_all(cluster, &begin, DiskState::Draining).await;
     if !sent.unknown.is_empty() {
-        return sent.into_change(judged);
+        return sent.into_change(verdict);
     }
     let again = match &sent.failure {
         None => match cluster.map_now().await {
-            Ok(map) => judge_now(cluster, &map, change).await,
-            Err(failure) => return unjudged(judged, &change.disks, &failure),
+            Ok(map) => validate_now(cluster, &map, change).await,
+            Err(failure) => return unvalidated(verdict, &change.disks, &failure),
         },
         Some(failure) => DisksChange {
             refusals: vec![format!("cannot start draining all of the disks: {failure}")],
-            ..judged.clone()
+            ..verdict.clone()
         },
     };
     if again.refusals.is_empty() {
-        return DisksChange { done: true, ..judged };
+        return DisksChange { done: true, ..verdict };
     }
     let begun = sent.done.iter().filter_map(|disk| Some((*disk, state(disk)?)));
     take_back(cluster, begun, again).await
 }
 
 /// The result for disks that are draining although the second validation could not run.
-fn unjudged(mut judged: DisksChange, disks: &[DiskId], failure: &Failure) -> DisksChange {
-    judged.remarks.push(format!(
+fn unvalidated(mut verdict: DisksChange, disks: &[DiskId], failure: &Failure) -> DisksChange {
+    verdict.remarks.push(format!(
         "the disks are draining, but the final safety check could not run: repeat the command ({failure})"
     ));
-    DisksChange { changed: named(disks), ..judged }
+    DisksChange { changed: named(disks), ..verdict }
 }
 
 /// Restores the previous states. A disk for which that fails may continue to drain.
@@ -192,11 +192,15 @@ async fn take_back(
     refused
 }
 
-async fn judge_now(cluster: &impl Cluster, map: &ClusterMap, change: &ChangeDisks) -> DisksChange {
-    judge(map, &ask(cluster, map, change.step).await, change)
+async fn validate_now(
+    cluster: &impl Cluster,
+    map: &ClusterMap,
+    change: &ChangeDisks,
+) -> DisksChange {
+    validate(map, &ask(cluster, map, change.step).await, change)
 }
 
-async fn ask(cluster: &impl Cluster, map: &ClusterMap, step: DiskStep) -> Said {
+async fn ask(cluster: &impl Cluster, map: &ClusterMap, step: DiskStep) -> Observed {
     let report = match step {
         DiskStep::Lose | DiskStep::LoseAnyway => cluster.last_audit().await,
         DiskStep::Drain | DiskStep::Undrain | DiskStep::Remove => None,
@@ -206,7 +210,7 @@ async fn ask(cluster: &impl Cluster, map: &ClusterMap, step: DiskStep) -> Said {
     let lately = map.disks.keys().copied().filter(is_lately).collect();
     let sizes =
         if step == DiskStep::Drain { cluster.slot_sizes(map).await } else { SlotSizes::default() };
-    Said {
+    Observed {
         answers: cluster.ping_nodes(map).await,
         report,
         lately,
@@ -248,13 +252,13 @@ impl Sent {
         }
     }
 
-    fn into_change(self, mut judged: DisksChange) -> DisksChange {
-        let Some(failure) = self.failure else { return DisksChange { done: true, ..judged } };
+    fn into_change(self, mut verdict: DisksChange) -> DisksChange {
+        let Some(failure) = self.failure else { return DisksChange { done: true, ..verdict } };
         match self.unknown.is_empty() {
-            true => judged.refusals.push(failure.to_string()),
-            false => judged.remarks.push(failure.to_string()),
+            true => verdict.refusals.push(failure.to_string()),
+            false => verdict.remarks.push(failure.to_string()),
         }
-        DisksChange { changed: named(&self.done), unknown: named(&self.unknown), ..judged }
+        DisksChange { changed: named(&self.done), unknown: named(&self.unknown), ..verdict }
     }
 }
 
