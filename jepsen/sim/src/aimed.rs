@@ -342,10 +342,10 @@ async fn cut_all(world: &World) {
 }
 
 /// Polls a condition, and returns `false` if it is still false after the timeout.
-async fn comes_true(patience: Duration, is_true: impl Fn() -> bool) -> bool {
+async fn comes_true(timeout: Duration, is_true: impl Fn() -> bool) -> bool {
     let began = Instant::now();
     while !is_true() {
-        if began.elapsed() > patience {
+        if began.elapsed() > timeout {
             return false;
         }
         tokio::time::sleep(LOOK_EVERY).await;

@@ -34,7 +34,7 @@ use std::time::Duration;
 
 pub(crate) const BUCKET: &str = "simulated";
 /// The request timeout. It is longer than any stall that the guarantees allow.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(25);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 const PAGE_KEYS: u32 = 5;
 /// A shorter slice of an object does not identify its value.
 const NAMING_BYTES: usize = 8;
@@ -174,7 +174,7 @@ impl Client {
         let deadline = ashlar_client::Deadline::new(Arc::new(ashlar_host::RealClock::default()));
         let task = life.spawn(deadline.scope(work(backend)));
         let abort = task.abort_handle();
-        match tokio::time::timeout(self.patience(), task).await {
+        match tokio::time::timeout(self.timeout(), task).await {
             Ok(Ok(answer)) => {
                 if let Some(work) = self.workload {
                     self.recorder.took_effect(Part::Work(work), answer.is_ok().into());
@@ -194,9 +194,9 @@ impl Client {
 
     /// The timeout of the next request. A client that hangs up cancels the request at an arbitrary
     /// point.
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         let leaves = self.hangs_up && self.dice.percent(25);
-        if leaves { self.dice.millis(1, 60) } else { PATIENCE }
+        if leaves { self.dice.millis(1, 60) } else { REQUEST_TIMEOUT }
     }
 
     fn length(&self) -> usize {
@@ -349,7 +349,7 @@ impl Client {
         let number = Self::gateway_number(gateway);
         let operation = self.recorder.invoke(self.number, number, &action);
         let (action, end) = match self.read(gateway, key, Span::All).await {
-            Reply::Answer(Ok((etag, bytes))) => self.judge(key, &etag, &bytes),
+            Reply::Answer(Ok((etag, bytes))) => self.check_body(key, &etag, &bytes),
             Reply::Answer(Err(Failure::NoSuchKey)) => {
                 self.seen.remove(key);
                 (action, End::OK)
@@ -389,7 +389,7 @@ impl Client {
     }
 
     /// Checks the content and ETag of a whole object, and returns the result for the history.
-    fn judge(&mut self, key: &str, etag: &Etag, bytes: &Bytes) -> (Action, End) {
+    fn check_body(&mut self, key: &str, etag: &Etag, bytes: &Bytes) -> (Action, End) {
         let Some(value) = self.value_of(bytes) else {
             let all = bytes.len();
             let what = format!("{key}: {all} bytes came that are those of no write");

@@ -52,7 +52,7 @@ pub(crate) async fn watch(world: World, recorder: Recorder, options: Options) ->
     let mut seen = Seen::default();
     while !world.is_safety_over() {
         tokio::time::sleep(LOOK_EVERY).await;
-        r4::look_for_distrusted(&world, &recorder);
+        r4::look_for_diverged(&world, &recorder);
         r8::look(&world, &recorder, &options);
         let standings = standings(&world);
         r8::look_at_logs(&recorder, &standings);

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The timeout of an operator's request.
-const PATIENCE: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// A permanently lost disk that has not been replaced yet.
@@ -36,7 +36,7 @@ pub(crate) async fn replace(world: &World, asked: usize) -> Result<(), String> {
         let member = Member::at(&host, &address, &Security::Plain);
         disk_replace::replace(&member, disk, &place).await
     });
-    match within(PATIENCE, replacing).await {
+    match within(REQUEST_TIMEOUT, replacing).await {
         // A lost disk cannot be drained, so the cluster has mistaken an old image for it.
         Some(Ok(done)) if done.change.done && done.way_out == WayOut::Emptied => {
             Err("an older image of it was taken for the disk".to_owned())
@@ -58,7 +58,7 @@ pub(crate) async fn declare_dead(world: &World, asked: usize, disks: Vec<DiskId>
         let change = ChangeDisks { disks, step: DiskStep::Lose, dry_run: false };
         Member::at(&host, &address, &Security::Plain).change_disks(&change).await
     });
-    matches!(within(PATIENCE, losing).await, Some(Ok(change)) if change.done)
+    matches!(within(REQUEST_TIMEOUT, losing).await, Some(Ok(change)) if change.done)
 }
 
 /// Waits until every working disk is in service. The error lists those that stay dead.
@@ -84,7 +84,7 @@ pub(crate) async fn await_rejoin(world: &World, timeout: Duration) -> Result<(),
 
 /// Cancels all drains and replaces the lost disk, trying each node in turn. Returns the last error
 /// on timeout.
-pub(crate) async fn end(world: &World, patience: Duration) -> Result<(), String> {
+pub(crate) async fn end(world: &World, timeout: Duration) -> Result<(), String> {
     let began = Instant::now();
     let mut asked = 0;
     loop {
@@ -92,7 +92,7 @@ pub(crate) async fn end(world: &World, patience: Duration) -> Result<(), String>
             Ok(()) => replace(world, asked).await,
             Err(why) => Err(why),
         };
-        if ended.is_ok() || began.elapsed() > patience {
+        if ended.is_ok() || began.elapsed() > timeout {
             return ended;
         }
         asked = (asked + 1) % world.count();
@@ -112,7 +112,7 @@ async fn use_drained(world: &World, asked: usize) -> Result<(), String> {
         }
         Ok::<_, Failure>(())
     });
-    match within(PATIENCE, using).await {
+    match within(REQUEST_TIMEOUT, using).await {
         Some(Ok(())) => Ok(()),
         Some(Err(failure)) => Err(failure.to_string()),
         None => Err("the node that was asked has died".to_owned()),

@@ -123,7 +123,7 @@ fn main() -> Result<ExitCode> {
         std::fs::write(path, outcome.history.to_lines())
             .context("the history cannot be written")?;
     }
-    tell(&outcome);
+    print_outcome(&outcome);
     #[cfg(feature = "seeded-bugs")]
     println!("it came to the seeded bug {} times", ashlar_types::seeded::made());
     if outcome.is_good() {
@@ -189,7 +189,7 @@ impl FormatTime for VirtualTime {
     }
 }
 
-fn tell(outcome: &Outcome) {
+fn print_outcome(outcome: &Outcome) {
     for finding in &outcome.findings {
         println!("found {}: {}", finding.invariant, finding.what);
     }

@@ -34,9 +34,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// How long an armed power cut waits for its write before it happens anyway.
-const MID_WRITE_PATIENCE: Duration = Duration::from_secs(2);
+const MID_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a sync that can be made to hang.
-const SYNC_PATIENCE: Duration = Duration::from_secs(2);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 /// The free space of a full disk: the next log file, the shard reserve, and little more.
 const SPARE_BYTES: u64 = 7 << 20;
 const LOOK_EVERY: Duration = Duration::from_millis(2);
@@ -146,7 +146,7 @@ fn field(fault: Fault) -> Field {
 }
 
 /// Sets a disk's capacity so that `free_bytes` are free.
-fn leave_room(disk: &SimDisk, free_bytes: u64) {
+fn set_free_space(disk: &SimDisk, free_bytes: u64) {
     // An overfull disk does not report its true usage, so remove the limit first.
     disk.set_capacity(None);
     let used = disk.usage(Path::new("/")).map_or(0, |usage| usage.total_bytes - usage.free_bytes);
@@ -397,7 +397,7 @@ impl Nemesis {
         let target = format!("{} {style:?} after {steps} steps", Self::name(index));
         let strike = self.recorder.strike("power-mid-write", target);
         self.world.look(index, |machine| machine.host.disk().cut_after(steps, style));
-        let deadline = tokio::time::Instant::now() + MID_WRITE_PATIENCE;
+        let deadline = tokio::time::Instant::now() + MID_WRITE_TIMEOUT;
         let is_dark = || self.world.look(index, |machine| machine.is_dark()).unwrap_or(true);
         while !is_dark() && tokio::time::Instant::now() < deadline {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -539,7 +539,7 @@ impl Nemesis {
         let conduct = &self.world.hardware(index).conduct;
         let (at, before) = (self.recorder.now_us(), conduct.taken());
         let has_hung = || conduct.taken().saturating_sub(before) >= hangs;
-        let deadline = tokio::time::Instant::now() + SYNC_PATIENCE;
+        let deadline = tokio::time::Instant::now() + SYNC_TIMEOUT;
         conduct.set_pace(DiskPace { sync: hangs, ..DiskPace::default() });
         while !has_hung() && tokio::time::Instant::now() < deadline {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -580,7 +580,7 @@ impl Nemesis {
     /// Makes a few shard writes report success although they are lost or misdirected. Always on the
     /// same machine.
     async fn stray_writes(&self) {
-        let index = self.options.sufferer();
+        let index = self.options.victim();
         let trouble = match self.dice.below(2) {
             0 => Trouble::Lost,
             _ => Trouble::Misdirected(4096 * self.dice.between(1, 64)),
@@ -683,7 +683,7 @@ impl Nemesis {
         let strike = self.recorder.strike("full-disk", Self::name(index));
         let at = self.recorder.now_us();
         let disk = &self.world.hardware(index).disk;
-        leave_room(disk, SPARE_BYTES);
+        set_free_space(disk, SPARE_BYTES);
         self.rest(1_000, 8_000).await;
         disk.set_capacity(None);
         self.world.restart_failed(index).await;
@@ -829,12 +829,12 @@ impl Nemesis {
     }
 
     async fn set_state(&self, disk: DiskId, state: DiskState) {
-        self.tell_root(RootOp::SetDiskState { disk, state }).await;
+        self.send_to_root(RootOp::SetDiskState { disk, state }).await;
     }
 
     /// Sends a command through random nodes until the root accepts or refuses it, or the faults
     /// end.
-    async fn tell_root(&self, op: RootOp) {
+    async fn send_to_root(&self, op: RootOp) {
         while !self.world.is_safety_over() {
             let index = self.dice.index(self.world.count());
             if let Some((client, life)) = self.asked(index) {
@@ -860,7 +860,7 @@ impl Nemesis {
 
     /// Corrupts all shards of the machine that takes the run's data loss.
     async fn rot_all(&self) {
-        let index = self.options.sufferer();
+        let index = self.options.victim();
         let strike = self.recorder.strike("rot-all", Self::name(index));
         let (at, within_page) = (self.recorder.now_us(), self.dice.between(128, 4_000));
         let rotten = self.world.look(index, |machine| aimed::rot_all(machine, within_page));
@@ -873,7 +873,7 @@ impl Nemesis {
 
     /// Flips a few bytes in `files` of the machine that takes the run's data loss.
     async fn rot(&self, name: &str, files: fn(&Machine) -> Vec<PathBuf>) {
-        let index = self.options.sufferer();
+        let index = self.options.victim();
         let strike = self.recorder.strike(name, Self::name(index));
         let (at, mut flipped) = (self.recorder.now_us(), 0);
         for _ in 0..self.dice.between(1, 8) {

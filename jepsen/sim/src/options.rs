@@ -590,7 +590,7 @@ impl Options {
 
     /// The index of the victim machine. Only its stored data is ever destroyed, so that the damage
     /// stays within the cluster's fault tolerance.
-    pub(crate) fn sufferer(&self) -> usize {
+    pub(crate) fn victim(&self) -> usize {
         let machines = usize::from(self.nodes + self.spares);
         usize::try_from(self.seed).unwrap_or_default() % machines
     }

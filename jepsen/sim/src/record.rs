@@ -28,11 +28,11 @@ pub(crate) struct Recorder(Arc<Inner>);
 
 struct Inner {
     began: Instant,
-    told: Mutex<Told>,
+    records: Mutex<Records>,
 }
 
 #[derive(Default)]
-struct Told {
+struct Records {
     events: Vec<Event>,
     operations: u64,
     findings: Vec<Finding>,
@@ -63,7 +63,7 @@ impl End {
 
 impl Recorder {
     pub(crate) fn begin() -> Self {
-        Self(Arc::new(Inner { began: Instant::now(), told: Mutex::default() }))
+        Self(Arc::new(Inner { began: Instant::now(), records: Mutex::default() }))
     }
 
     /// Microseconds since the run began.
@@ -71,35 +71,35 @@ impl Recorder {
         u64::try_from(self.0.began.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    fn told(&self) -> MutexGuard<'_, Told> {
-        self.0.told.lock()
+    fn records(&self) -> MutexGuard<'_, Records> {
+        self.0.records.lock()
     }
 
     /// Allocates a new value, and records its length.
     pub(crate) fn new_value(&self, length: usize) -> u64 {
-        let mut told = self.told();
-        told.next_value += 1;
-        let value = told.next_value;
-        told.lengths.insert(value, length);
+        let mut records = self.records();
+        records.next_value += 1;
+        let value = records.next_value;
+        records.lengths.insert(value, length);
         value
     }
 
     pub(crate) fn length(&self, value: u64) -> Option<usize> {
-        self.told().lengths.get(&value).copied()
+        self.records().lengths.get(&value).copied()
     }
 
     /// The newest value. Values are allocated consecutively from 1.
     pub(crate) fn values(&self) -> u64 {
-        self.told().next_value
+        self.records().next_value
     }
 
     pub(crate) fn invoke(&self, client: u64, gateway: Option<u64>, action: &Action) -> u64 {
-        let mut told = self.told();
-        told.operations += 1;
-        let operation = told.operations;
+        let mut records = self.records();
+        records.operations += 1;
+        let operation = records.operations;
         let (kind, action) = (Kind::Invoke, action.clone());
         let at_us = self.now_us();
-        told.events.push(Event { at_us, operation, kind, client, gateway, why: None, action });
+        records.events.push(Event { at_us, operation, kind, client, gateway, why: None, action });
         operation
     }
 
@@ -113,7 +113,7 @@ impl Recorder {
     ) {
         let End { kind, why } = end;
         let at_us = self.now_us();
-        self.told().events.push(Event { at_us, operation, kind, client, gateway, why, action });
+        self.records().events.push(Event { at_us, operation, kind, client, gateway, why, action });
     }
 
     /// Records the start of a fault.
@@ -135,8 +135,8 @@ impl Recorder {
 
     /// The first time at or after `since_us` at which a client operation was in flight.
     fn first_at_work(&self, since_us: u64) -> Option<u64> {
-        let (told, mut in_flight) = (self.told(), 0_u64);
-        for event in told.events.iter().filter(|event| event.action.is_of_client()) {
+        let (records, mut in_flight) = (self.records(), 0_u64);
+        for event in records.events.iter().filter(|event| event.action.is_of_client()) {
             if event.at_us >= since_us {
                 return Some(event.at_us);
             }
@@ -150,41 +150,41 @@ impl Recorder {
 
     /// Removes a fault that had no effect from the history, and notes why.
     pub(crate) fn missed(&self, (operation, fault): Strike, why: &str) {
-        self.told().events.retain(|event| event.operation != operation);
+        self.records().events.retain(|event| event.operation != operation);
         self.note(&format!("{} of {} did not strike: {why}", fault.fault, fault.target));
     }
 
     /// Records a finding, unless an identical one exists.
     pub(crate) fn find(&self, invariant: &'static str, what: String) {
-        let (mut told, finding) = (self.told(), Finding { invariant, what });
-        if !told.findings.contains(&finding) {
-            told.findings.push(finding);
+        let (mut records, finding) = (self.records(), Finding { invariant, what });
+        if !records.findings.contains(&finding) {
+            records.findings.push(finding);
         }
     }
 
     /// Adds a line to the trace.
     pub(crate) fn note(&self, what: &str) {
         let line = format!("{} {what}", self.now_us());
-        self.told().notes.push(line);
+        self.records().notes.push(line);
     }
 
     pub(crate) fn findings(&self) -> Vec<Finding> {
-        self.told().findings.clone()
+        self.records().findings.clone()
     }
 
     pub(crate) fn history(&self) -> History {
-        History { events: self.told().events.clone() }
+        History { events: self.records().events.clone() }
     }
 
     /// Counts checked results of a workload or feature. A sweep regards only counted parts as covered.
     pub(crate) fn took_effect(&self, part: Part, count: usize) {
-        *self.told().effects.entry(part.name()).or_default() += count;
+        *self.records().effects.entry(part.name()).or_default() += count;
     }
 
     /// How often each fault, workload and feature took effect.
     pub(crate) fn struck(&self) -> BTreeMap<String, usize> {
-        let mut struck = self.told().effects.clone();
-        for event in self.told().events.iter().filter(|event| event.kind == Kind::Ok) {
+        let mut struck = self.records().effects.clone();
+        for event in self.records().events.iter().filter(|event| event.kind == Kind::Ok) {
             if let Action::Fault(fault) = &event.action {
                 *struck.entry(fault.fault.clone()).or_default() += 1;
             }
@@ -194,14 +194,14 @@ impl Recorder {
 
     /// Every event and note, a line each.
     pub(crate) fn trace(&self) -> String {
-        let told = self.told();
+        let records = self.records();
         let mut text = String::new();
-        for event in &told.events {
+        for event in &records.events {
             let line = serde_json::to_string(event).expect("an event is plain data");
             text.push_str(&line);
             text.push('\n');
         }
-        for note in &told.notes {
+        for note in &records.notes {
             writeln!(text, "{note}").expect("a string takes all");
         }
         text

@@ -28,7 +28,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a new cluster may take to serve.
-const FOUNDING_MAX: Duration = Duration::from_secs(60);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How long an operator may wait for an answer when the faults are over.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
@@ -165,8 +165,8 @@ pub(crate) async fn found(world: &World, nodes: usize) -> Result<()> {
     let began = Instant::now();
     world.start_first(nodes).await;
     while let Err(why) = world.first_ready(nodes).await {
-        if began.elapsed() > FOUNDING_MAX {
-            bail!("a new cluster does not serve after {FOUNDING_MAX:?}: {why}");
+        if began.elapsed() > BOOTSTRAP_TIMEOUT {
+            bail!("a new cluster does not serve after {BOOTSTRAP_TIMEOUT:?}: {why}");
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -202,7 +202,7 @@ pub(crate) async fn once_supported<F: Future<Output = Result<(), Failure>>>(
     loop {
         match request().await {
             Err(Failure::Unavailable(_) | Failure::Unknown(_))
-                if began.elapsed() < FOUNDING_MAX =>
+                if began.elapsed() < BOOTSTRAP_TIMEOUT =>
             {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
@@ -222,7 +222,8 @@ async fn safety(
         let client = Client::new(number, world, recorder, etags, options.seed);
         tokio::spawn(client.work(options.clone()))
     });
-    let beside = options.work.iter().flat_map(|&work| hands(work).map(move |hand| (work, hand)));
+    let beside =
+        options.work.iter().flat_map(|&work| client_numbers(work).map(move |hand| (work, hand)));
     let beside = beside.map(|(work, number)| {
         let client = Client::new(number, world, recorder, etags, options.seed);
         tokio::spawn(client.do_beside(work, options.clone()))
@@ -241,7 +242,7 @@ async fn safety(
 }
 
 /// The numbers of a workload's clients.
-fn hands(work: Work) -> Range<u64> {
+fn client_numbers(work: Work) -> Range<u64> {
     match work {
         Work::Uploads => 20..21,
         Work::Versions => 30..32,
@@ -303,37 +304,37 @@ pub(crate) async fn supervise(world: World, is_over: Arc<AtomicBool>) {
 
 /// Lists and reads every key through every gateway. After a finding, failed reads are not retried.
 async fn audit(recorder: &Recorder, auditor: &mut Client, options: &Options) {
-    let mut patience = READ_MAX;
+    let mut timeout = READ_MAX;
     for gateway in 0..usize::from(options.gateways) {
         let mut keys: Vec<String> = (0..options.keys).map(|at| format!("key-{at:02}")).collect();
         keys.extend(auditor.list(gateway).await.unwrap_or_default());
         keys.sort();
         keys.dedup();
         for key in keys {
-            if !in_time(patience, async || auditor.get(gateway, &key).await).await {
+            if !in_time(timeout, async || auditor.get(gateway, &key).await).await {
                 let gateway = gateway + 1;
-                let what = format!("{key} cannot be read through node-{gateway} in {patience:?}");
+                let what = format!("{key} cannot be read through node-{gateway} in {timeout:?}");
                 recorder.find("C1", what);
-                patience = Duration::ZERO;
+                timeout = Duration::ZERO;
             }
         }
         for &work in &options.work {
-            if !in_time(patience, async || auditor.audit_beside(work, gateway).await).await {
+            if !in_time(timeout, async || auditor.audit_beside(work, gateway).await).await {
                 let gateway = gateway + 1;
                 let what =
-                    format!("{work:?} cannot be looked at through node-{gateway} in {patience:?}");
+                    format!("{work:?} cannot be looked at through node-{gateway} in {timeout:?}");
                 recorder.find("L1", what);
-                patience = Duration::ZERO;
+                timeout = Duration::ZERO;
             }
         }
     }
 }
 
 /// Retries `work` until it succeeds or the timeout expires, which gives repairs time to finish.
-async fn in_time(patience: Duration, mut work: impl AsyncFnMut() -> bool) -> bool {
+async fn in_time(timeout: Duration, mut work: impl AsyncFnMut() -> bool) -> bool {
     let began = Instant::now();
     while !work().await {
-        if began.elapsed() > patience {
+        if began.elapsed() > timeout {
             return false;
         }
         tokio::time::sleep(LOOK_EVERY).await;

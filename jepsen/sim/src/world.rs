@@ -25,7 +25,7 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio::time::Instant;
 
 /// The timeout of a node's start, which never waits for other nodes.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// A shared handle to the cluster.
@@ -178,9 +178,9 @@ impl World {
     }
 
     /// Removes the bucket's quota, trying each node in turn. `false` on timeout.
-    pub(crate) async fn lift_quota(&self, patience: Duration) -> bool {
+    pub(crate) async fn lift_quota(&self, timeout: Duration) -> bool {
         let began = Instant::now();
-        while began.elapsed() < patience {
+        while began.elapsed() < timeout {
             for index in 0..self.count() {
                 let process = self.look(index, Machine::process).flatten();
                 let Some((client, Process { life, .. })) = self.client(index).zip(process) else {
@@ -188,7 +188,7 @@ impl World {
                 };
                 let lifting =
                     life.spawn(async move { client.set_quota(&bucket(), None).await.is_ok() });
-                let left = patience.saturating_sub(began.elapsed());
+                let left = timeout.saturating_sub(began.elapsed());
                 if let Ok(Ok(true)) = tokio::time::timeout(left, lifting).await {
                     return true;
                 }
@@ -309,7 +309,7 @@ impl World {
         match ended.map(|joined| joined.map_err(anyhow::Error::from).flatten()) {
             Some(Ok(node)) => machine.started(node),
             Some(Err(error)) => return Err(format!(": {error:#}")),
-            None => return Err(format!(" within {START_PATIENCE:?}")),
+            None => return Err(format!(" within {START_TIMEOUT:?}")),
         }
         Ok(())
     }
@@ -324,8 +324,8 @@ impl World {
         let (began, conduct) = (Instant::now(), self.hardware(index).conduct.clone());
         let before = conduct.taken();
         loop {
-            let patience = START_PATIENCE + conduct.taken().saturating_sub(before);
-            let left = patience.saturating_sub(began.elapsed());
+            let timeout = START_TIMEOUT + conduct.taken().saturating_sub(before);
+            let left = timeout.saturating_sub(began.elapsed());
             match tokio::time::timeout(left, &mut starting).await {
                 Ok(ended) => return Some(ended),
                 Err(_late) if left.is_zero() => return None,
@@ -423,8 +423,8 @@ impl World {
 }
 
 /// The result of a node's task. `None` if the node dies, or on timeout, which aborts the task.
-pub(crate) async fn within<T>(patience: Duration, mut task: JoinHandle<T>) -> Option<T> {
-    match tokio::time::timeout(patience, &mut task).await {
+pub(crate) async fn within<T>(timeout: Duration, mut task: JoinHandle<T>) -> Option<T> {
+    match tokio::time::timeout(timeout, &mut task).await {
         Ok(ended) => ended.ok(),
         Err(_late) => {
             task.abort();

@@ -64,7 +64,7 @@ pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
         Vec::from_iter((first..first + world.count()).map(|index| client(world, recorder, index)))
     });
     let stored = timed(readers[0].put_of(0, "wide", WIDE_BYTES)).await;
-    judge(recorder, "before the fault", stored, SETUP_TIMEOUT);
+    check_stall(recorder, "before the fault", stored, SETUP_TIMEOUT);
     relayed_streams(world, recorder, &mut readers[0]).await;
     for (name, passage, is_cut) in PARTITIONS {
         let Some(leader) = recovered_leader(world, recorder, name).await else { return };
@@ -95,7 +95,7 @@ pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
         let ((stall, election), reads, lists) = join3(requests, reads, lists).await;
         let stall = longest(reads.into_iter().chain(lists).chain([stall]));
         world.fabric().heal();
-        judge(recorder, name, stall, stall_limit(election));
+        check_stall(recorder, name, stall, stall_limit(election));
         recorder.healed(strike, at, &format!("longest stall {stall:?}, election {election:?}"));
     }
 }
@@ -120,7 +120,12 @@ async fn relayed_streams(world: &World, recorder: &Recorder, client: &mut Client
     let Some(bridge) = recovered_leader(world, recorder, NAME).await else { return };
     let fabric = world.fabric();
     fabric.take_traffic();
-    judge(recorder, NAME, timed(client.put_of(bridge, KEY, STREAMED_BYTES)).await, SETUP_TIMEOUT);
+    check_stall(
+        recorder,
+        NAME,
+        timed(client.put_of(bridge, KEY, STREAMED_BYTES)).await,
+        SETUP_TIMEOUT,
+    );
     // A gateway that stores a shard itself may need no relay.
     let upload = fabric.take_traffic();
     let bytes_of = |node: &usize| upload.get(&world.addresses()[*node]).map(|sum| sum.bytes);
@@ -139,7 +144,7 @@ async fn relayed_streams(world: &World, recorder: &Recorder, client: &mut Client
         }
     };
     let check = |request: &str, duration, should_relay: bool| {
-        judge(recorder, &format!("{NAME}, {request}"), duration, STALL_MAX);
+        check_stall(recorder, &format!("{NAME}, {request}"), duration, STALL_MAX);
         // Every byte counts at both ends of its connection.
         let traffic = fabric.take_traffic();
         let all = traffic.values().map(|traffic| traffic.bytes).sum::<u64>() / 2;
@@ -249,11 +254,11 @@ pub(crate) async fn node_failures(world: &World, recorder: &Recorder) {
             (_, Role::RootLeader) if node != leader => 2 * DATA_STALL_MAX,
             _ => stall_limit(election),
         };
-        judge(recorder, &name, stall, limit);
+        check_stall(recorder, &name, stall, limit);
         recorder.healed(strike, at, &format!("longest stall {stall:?}, election {election:?}"));
         // A restarted gateway opens its session outside the measurement.
         comes_true(SETUP_TIMEOUT, || world.door(node).is_some()).await;
-        judge(recorder, "after the fault", users[node].round().await, SETUP_TIMEOUT);
+        check_stall(recorder, "after the fault", users[node].round().await, SETUP_TIMEOUT);
     }
 }
 
@@ -296,7 +301,7 @@ pub(crate) async fn root_outage(world: &World, recorder: &Recorder) {
     cut_off(world, 4);
     cut_off(world, 5);
     let stall = longest_stall(users.iter_mut().collect(), OUTAGE_TIME).await;
-    judge(recorder, "root outage", stall, STALL_MAX);
+    check_stall(recorder, "root outage", stall, STALL_MAX);
     for User { gateway, .. } in users {
         let health = |node: &RunningNode| (node.serves(), node.not_ready().is_empty());
         let health = world.look(gateway, |machine| machine.node().map(health)).flatten();
@@ -327,7 +332,7 @@ async fn separate_root(client: ashlar_client::Client) -> Option<()> {
     Some(())
 }
 
-fn judge(recorder: &Recorder, fault: &str, stall: Option<Duration>, limit: Duration) {
+fn check_stall(recorder: &Recorder, fault: &str, stall: Option<Duration>, limit: Duration) {
     match stall {
         Some(stall) if stall <= limit => {}
         Some(stall) => recorder.find("L1", format!("{fault}: a request took {stall:?}")),
@@ -378,7 +383,7 @@ impl User {
         let user = |gateway| async move {
             let client = client(world, recorder, gateway);
             let mut user = Self { world: world.clone(), client, gateway, lengths };
-            judge(recorder, "before the fault", user.round().await, SETUP_TIMEOUT);
+            check_stall(recorder, "before the fault", user.round().await, SETUP_TIMEOUT);
             user
         };
         join_all((0..gateways).map(user)).await

@@ -181,18 +181,18 @@ pub(super) fn leader_of(world: &World, range: RangeId) -> Option<usize> {
 }
 
 /// Waits until the ended range has left the directory. `false` on timeout.
-async fn is_merged(world: &World, patience: Duration, ended: RangeId) -> bool {
+async fn is_merged(world: &World, timeout: Duration, ended: RangeId) -> bool {
     let looking = move |client: ashlar_client::Client| async move {
         let ranges = client.ranges_now().await.ok()?;
         ranges.iter().all(|range| range.id != ended).then_some(())
     };
-    ask(world, patience, looking).await.is_some()
+    ask(world, timeout, looking).await.is_some()
 }
 
 /// Runs `question` on each node in turn until it returns a value or the timeout expires.
 pub(super) async fn ask<T, F>(
     world: &World,
-    patience: Duration,
+    timeout: Duration,
     question: impl Fn(ashlar_client::Client) -> F,
 ) -> Option<T>
 where
@@ -200,7 +200,7 @@ where
     F: Future<Output = Option<T>> + Send + 'static,
 {
     let (began, mut through) = (Instant::now(), 0);
-    while began.elapsed() < patience {
+    while began.elapsed() < timeout {
         if let Some((client, process)) = world.client(through).zip(world.process(through))
             && let Ok(Some(answer)) = process.life.spawn(question(client)).await
         {

@@ -27,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Runs the scenario, on the same machine as the run's other corruption faults.
 pub(crate) async fn rot_kept(world: &World, recorder: &Recorder, dice: &Dice, options: &Options) {
-    let index = options.sufferer();
+    let index = options.victim();
     let strike = recorder.strike("rot-kept", format!("node-{}", index + 1));
     let at = recorder.now_us();
     let mut writer = Client::new(WRITER, world, recorder, &Etags::default(), options.seed);

@@ -116,11 +116,11 @@ async fn begin_move(client: ashlar_client::Client, range: RangeId, key: String) 
 async fn until(
     world: &World,
     range: RangeId,
-    patience: Duration,
+    timeout: Duration,
     are_so: fn(&[GroupStatus]) -> bool,
 ) -> bool {
     let began = Instant::now();
-    while began.elapsed() < patience {
+    while began.elapsed() < timeout {
         let all = standings(world).into_iter().map(|(_, group)| group);
         let held: Vec<GroupStatus> = all.filter(|group| group.range == range).collect();
         if are_so(&held) {

@@ -7,7 +7,7 @@ use crate::record::Recorder;
 use ashlar::audit::AuditReport;
 
 /// Records a finding for each lost object in the report.
-pub(crate) fn judge(recorder: &Recorder, report: &AuditReport) {
+pub(crate) fn check_report(recorder: &Recorder, report: &AuditReport) {
     for object in &report.lost {
         recorder.find("D2", format!("{} is gone for good", object.key));
     }

@@ -20,8 +20,8 @@ const AGAIN_AFTER: Duration = Duration::from_secs(1);
 pub(crate) async fn check(world: &World, recorder: &Recorder, options: &Options) {
     for pass in 0..PASSES_MAX {
         if let Some(report) = audited(world, pass % world.count()).await {
-            d2::judge(recorder, &report);
-            return judge(recorder, options, &report);
+            d2::check_report(recorder, &report);
+            return check_report(recorder, options, &report);
         }
         tokio::time::sleep(AGAIN_AFTER).await;
     }
@@ -38,7 +38,7 @@ pub(crate) async fn audited(world: &World, index: usize) -> Option<AuditReport> 
     life.spawn(async move { auditor.pass().await.ok() }).await.ok().flatten()
 }
 
-fn judge(recorder: &Recorder, options: &Options, report: &AuditReport) {
+fn check_report(recorder: &Recorder, options: &Options, report: &AuditReport) {
     let shards = report.shards;
     recorder.note(&format!(
         "audit: {} extents, {shards:?}, {} orphans, {} strays",

@@ -18,10 +18,10 @@ const LAG_MAX: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// A node number, with its replica's applied index and state hash.
-type Said = (usize, Option<(u64, u128)>);
+type ReplicaHash = (usize, Option<(u64, u128)>);
 
 /// Records a finding for each node that has detected a diverged replica.
-pub(crate) fn look_for_distrusted(world: &World, recorder: &Recorder) {
+pub(crate) fn look_for_diverged(world: &World, recorder: &Recorder) {
     for index in 0..world.count() {
         let distrusted = |node: &RunningNode| node.meta().map(|meta| meta.distrusted());
         let found = world.look(index, |machine| machine.node().and_then(distrusted)).flatten();
@@ -38,7 +38,7 @@ pub(crate) fn look_for_distrusted(world: &World, recorder: &Recorder) {
 pub(crate) async fn check(world: &World, recorder: &Recorder, options: &Options) {
     let mut lag = String::new();
     for _ in 0..LAG_MAX.as_millis() / LOOK_EVERY.as_millis() {
-        look_for_distrusted(world, recorder);
+        look_for_diverged(world, recorder);
         let ranges = said(world);
         for (range, replicas) in &ranges {
             compare(recorder, *range, replicas);
@@ -59,15 +59,15 @@ pub(super) fn expected_replicas(options: &Options, all: &[Standing], range: Rang
     if has_five && options.voters_follow_profile() { 5 } else { options.voters.into() }
 }
 
-fn said(world: &World) -> BTreeMap<RangeId, Vec<Said>> {
-    let mut ranges: BTreeMap<RangeId, Vec<Said>> = BTreeMap::new();
+fn said(world: &World) -> BTreeMap<RangeId, Vec<ReplicaHash>> {
+    let mut ranges: BTreeMap<RangeId, Vec<ReplicaHash>> = BTreeMap::new();
     for (node, group) in standings(world) {
         ranges.entry(group.range).or_default().push((node, group.state_hash));
     }
     ranges
 }
 
-fn compare(recorder: &Recorder, range: RangeId, replicas: &[Said]) {
+fn compare(recorder: &Recorder, range: RangeId, replicas: &[ReplicaHash]) {
     let mut hashes: BTreeMap<u64, (usize, u128)> = BTreeMap::new();
     for (node, said) in replicas {
         let Some((applied, hash)) = said else { continue };
@@ -81,10 +81,10 @@ fn compare(recorder: &Recorder, range: RangeId, replicas: &[Said]) {
 
 /// Describes a range whose replicas are at different indexes, or are too few or too many.
 fn behind(
-    ranges: &BTreeMap<RangeId, Vec<Said>>,
+    ranges: &BTreeMap<RangeId, Vec<ReplicaHash>>,
     voters: impl Fn(RangeId) -> usize,
 ) -> Option<String> {
-    let differ = |range: RangeId, replicas: &[Said]| {
+    let differ = |range: RangeId, replicas: &[ReplicaHash]| {
         if replicas.len() != voters(range) {
             return true;
         }

@@ -5,7 +5,7 @@
 //! it. The cluster must detect such a disk or node and either refuse it or treat it as new, while
 //! clients continue.
 
-use super::{Nemesis, SPARE_BYTES, leave_room};
+use super::{Nemesis, SPARE_BYTES, set_free_space};
 use crate::invariants::r10;
 use crate::losses::{self, Lost};
 use crate::machines::Machine;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long to wait for a node to become ready, for faults that require it.
-const READY_PATIENCE: Duration = Duration::from_secs(10);
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a wrong disk or node stays in place unless it is detected earlier.
 const WRONG_MAX: Duration = Duration::from_secs(8);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -24,7 +24,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 impl Nemesis {
     /// Removes or empties one disk of the run's victim machine. An operator then replaces the disk.
     pub(super) async fn lose_disk(&self) {
-        let index = self.options.sufferer();
+        let index = self.options.victim();
         let served = self.world.look(index, Machine::served_disks).unwrap_or_default();
         let Some((dir, disk)) = self.pick_of(&served) else { return };
         let Some(node) = self.node(index) else { return };
@@ -53,7 +53,7 @@ impl Nemesis {
 
     /// Switches the victim machine off, declares its disks dead, and restarts it intact.
     pub(super) async fn dead_disks(&self) {
-        let index = self.options.sufferer();
+        let index = self.options.victim();
         let served = self.world.look(index, Machine::served_disks).unwrap_or_default();
         let Some(node) = self.node(index).filter(|_| !served.is_empty()) else { return };
         let Some(mut machine) = self.world.take(index) else { return };
@@ -101,7 +101,7 @@ impl Nemesis {
         let others = (0..self.world.count()).filter(|&other| other != index);
         for (client, life) in others.filter_map(|other| self.asked(other)) {
             let asking = life.spawn(async move { client.map_now().await.ok() });
-            if let Ok(Ok(Some(map))) = tokio::time::timeout(READY_PATIENCE, asking).await {
+            if let Ok(Ok(Some(map))) = tokio::time::timeout(READY_TIMEOUT, asking).await {
                 return map.groups.values().all(|group| {
                     let all = group.homes.iter().copied().chain(group.moving.map(|(_, to)| to));
                     all.filter(|disk| is_of(&map, *disk, node)).count() <= 1
@@ -114,7 +114,7 @@ impl Nemesis {
     /// Temporarily replaces a disk by an old image. The cluster has registered a later boot, and so
     /// can detect it.
     pub(super) async fn old_disk(&self) {
-        let index = self.options.sufferer();
+        let index = self.options.victim();
         let served = self.world.look(index, Machine::served_disks).unwrap_or_default();
         let Some((dir, disk)) = self.pick_of(&served) else { return };
         let Some(old) = self.image(index, &dir).await else { return };
@@ -124,7 +124,7 @@ impl Nemesis {
 
     /// Temporarily replaces a disk by a copy of another machine's disk.
     pub(super) async fn foreign_disk(&self) {
-        let index = self.options.sufferer();
+        let index = self.options.victim();
         let others: Vec<usize> = (0..self.world.count()).filter(|&other| other != index).collect();
         let other = self.dice.pick(&others);
         let served = |index| self.world.look(index, Machine::served_disks).unwrap_or_default();
@@ -140,7 +140,7 @@ impl Nemesis {
 
     /// Temporarily replaces a whole machine by an old image. No other fault runs meanwhile.
     pub(super) async fn old_node(&self) {
-        let index = self.options.sufferer();
+        let index = self.options.victim();
         if !self.all_get_ready().await {
             return;
         }
@@ -155,7 +155,7 @@ impl Nemesis {
     /// Temporarily runs an old image of a machine beside the original. No other fault runs
     /// meanwhile.
     pub(super) async fn clone_node(&self) {
-        let index = self.options.sufferer();
+        let index = self.options.victim();
         if !self.all_get_ready().await {
             return;
         }
@@ -197,7 +197,7 @@ impl Nemesis {
 
     /// Wipes the victim machine's metadata during a restart. Its peers must resync it.
     pub(super) async fn wipe_meta(&self) {
-        let index = self.options.sufferer();
+        let index = self.options.victim();
         let Some(mut machine) = self.world.take(index) else { return };
         let strike = self.recorder.strike("wipe-meta", Self::name(index));
         let at = self.recorder.now_us();
@@ -307,7 +307,7 @@ impl Nemesis {
     async fn until(&self, is_so: impl Fn() -> bool) -> bool {
         let began = Instant::now();
         while !is_so() {
-            if began.elapsed() > READY_PATIENCE || self.world.is_safety_over() {
+            if began.elapsed() > READY_TIMEOUT || self.world.is_safety_over() {
                 return false;
             }
             tokio::time::sleep(LOOK_EVERY).await;
@@ -323,7 +323,7 @@ fn exchange(disk: &SimDisk, below: &Path, image: &DiskImage) {
     let left = free_bytes().min(SPARE_BYTES);
     disk.put_image(below, image);
     if free_bytes() < left {
-        leave_room(disk, left);
+        set_free_space(disk, left);
     }
 }
 
@@ -360,7 +360,7 @@ mod tests {
         let dir = Path::new("/disk-1");
         let larger = with_a_file(dir, 1 << 20).image(dir);
         let (full, roomy) = (with_a_file(dir, 10), with_a_file(dir, 10));
-        leave_room(&full, 4096);
+        set_free_space(&full, 4096);
         let size = roomy.usage(dir).expect("known").total_bytes;
         exchange(&full, dir, &larger);
         exchange(&roomy, dir, &larger);

@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// The timeout of an operator's request.
-const PATIENCE: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The directory for backups, on the machine that takes them.
 const BACKUPS: &str = "/backups";
 
@@ -47,7 +47,7 @@ impl Nemesis {
         let Some((client, _)) = self.asked(index) else { return };
         let strike = self.recorder.strike("drain-node", node.to_string());
         let at = self.recorder.now_us();
-        self.tell_root(RootOp::DrainReplicas { node, drain: true }).await;
+        self.send_to_root(RootOp::DrainReplicas { node, drain: true }).await;
         let draining = life.spawn(async move {
             let map = client.map_now().await?;
             let own = map.disks.values().filter(|disk| disk.node == node && disk.state.is_read());
@@ -57,7 +57,7 @@ impl Nemesis {
             let change = member.change_disks(&step).await;
             anyhow::Ok((disks, change))
         });
-        let (disks, came) = match self.within_patience(draining).await {
+        let (disks, came) = match self.within_timeout(draining).await {
             Some(Ok((disks, Ok(change)))) if change.done => (disks, "its disks drain".to_owned()),
             Some(Ok((disks, Ok(change)))) => (disks, change.refusals.join("; ")),
             Some(Ok((disks, Err(error)))) => (disks, format!("{error:#}")),
@@ -68,7 +68,7 @@ impl Nemesis {
         for disk in disks {
             self.set_state(disk, DiskState::Healthy).await;
         }
-        self.tell_root(RootOp::DrainReplicas { node, drain: false }).await;
+        self.send_to_root(RootOp::DrainReplicas { node, drain: false }).await;
         self.recorder.healed(strike, at, &format!("its ranges may go; {came}"));
     }
 
@@ -101,14 +101,14 @@ impl Nemesis {
         let at = self.recorder.now_us();
         self.world.note_quota();
         let setting = life.spawn(async move { client.set_quota(&bucket(), Some(limit)).await });
-        let came = match self.within_patience(setting).await {
+        let came = match self.within_timeout(setting).await {
             Some(Ok(_)) => Ok("all ranges go by it"),
             Some(Err(failure)) => Err(failure.to_string()),
             None => Err("the node that was asked has died".to_owned()),
         };
         self.rest(500, 4_000).await;
         // If this fails, the quota is removed after the faults.
-        self.world.lift_quota(PATIENCE).await;
+        self.world.lift_quota(REQUEST_TIMEOUT).await;
         match came {
             Ok(came) => self.recorder.healed(strike, at, came),
             Err(why) => self.recorder.missed(strike, &why),
@@ -128,7 +128,7 @@ impl Nemesis {
             let verified = backup::verify(&host, &place).await;
             anyhow::Ok((saved, verified))
         });
-        let came = match self.within_patience(saving).await {
+        let came = match self.within_timeout(saving).await {
             Some(Ok((saved, Ok(verified)))) if saved == verified => Ok("it was saved and verified"),
             Some(Ok((_, verified))) if self.world.look(index, Machine::is_dark) == Some(false) => {
                 self.recorder.find("R8", format!("a backup is none: {verified:?}"));
@@ -149,7 +149,7 @@ impl Nemesis {
         self.world.process(index)
     }
 
-    async fn within_patience<T>(&self, task: JoinHandle<T>) -> Option<T> {
-        within(PATIENCE, task).await
+    async fn within_timeout<T>(&self, task: JoinHandle<T>) -> Option<T> {
+        within(REQUEST_TIMEOUT, task).await
     }
 }

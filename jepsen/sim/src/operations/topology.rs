@@ -87,7 +87,7 @@ async fn remove_node(admin: &Admin, options: &Options) -> Result<bool> {
     let (meta, mut candidates) = (world.with_role(Role::Meta), world.members());
     candidates.retain(|index| {
         let is_needed = meta.contains(index) && meta.len() <= usize::from(options.voters);
-        *index >= world.gateways() && *index != options.sufferer() && !is_needed
+        *index >= world.gateways() && *index != options.victim() && !is_needed
     });
     if !candidates.is_empty() {
         let node = world.node_id(admin.dice.pick(&candidates)).context("the machine is in use")?;

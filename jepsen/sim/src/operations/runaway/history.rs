@@ -32,7 +32,7 @@ impl Source {
     pub(super) async fn record(session: &Session, round: &Round) -> Result<Self> {
         session.settle().await;
         set_window(session, round.has_window).await?;
-        set_quota(session, round.room_bytes).await?;
+        set_quota(session, round.spare_bytes).await?;
         let versions = state::read_versions(session, None).await?;
         let state = State { versions, settings: state::read_settings(session).await? };
         tokio::time::sleep(TIME_MARGIN).await;
@@ -94,11 +94,11 @@ pub(super) async fn set_window(session: &Session, is_on: bool) -> Result<()> {
     configure(session, if is_on { WINDOW_MS } else { 0 }, false).await
 }
 
-/// Sets a quota that is `room_bytes` above the usage, or removes it.
-pub(super) async fn set_quota(session: &Session, room_bytes: Option<u64>) -> Result<()> {
+/// Sets a quota that is `spare_bytes` above the usage, or removes it.
+pub(super) async fn set_quota(session: &Session, spare_bytes: Option<u64>) -> Result<()> {
     let setting = session.ask(move |it, bucket| async move {
         let usage = it.client.usage(bucket.row.bucket).await?;
-        let limit = room_bytes.map(|room| usage.bytes + usage.uploading + room);
+        let limit = spare_bytes.map(|room| usage.bytes + usage.uploading + room);
         Box::pin(it.client.set_quota(&bucket.name, limit)).await?;
         Ok(())
     });

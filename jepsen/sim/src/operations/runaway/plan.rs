@@ -19,7 +19,7 @@ pub(super) struct Round {
     pub(super) source: SourceKind,
     pub(super) has_window: bool,
     /// The bytes that a quota leaves to the key.
-    pub(super) room_bytes: Option<u64>,
+    pub(super) spare_bytes: Option<u64>,
     pub(super) denies_all: bool,
     pub(super) cleanup: Cleanup,
 }
@@ -76,7 +76,7 @@ impl Round {
             source,
             has_window: dice.percent(50) || source != SourceKind::Snapshot,
             denies_all: dice.percent(50),
-            room_bytes: dice.percent(30).then(|| dice.below(60_000)),
+            spare_bytes: dice.percent(30).then(|| dice.below(60_000)),
             cleanup,
         }
     }
