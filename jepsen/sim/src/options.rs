@@ -251,19 +251,19 @@ impl Fault {
 /// A workload that runs in addition to the basic reads and writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Work {
-    /// They upload objects in parts, complete them more than once, or abort.
+    /// Clients upload objects in parts, complete them more than once, or abort.
     Uploads,
-    /// They write, list, read and delete versions by their ids.
+    /// Clients write, list, read and delete versions by their ids.
     Versions,
-    /// They make, fill and delete the same buckets.
+    /// Clients make, fill and delete the same buckets.
     Buckets,
-    /// They overwrite or untag objects that are due to expire.
+    /// Clients overwrite or untag objects that are due to expire.
     Expiry,
-    /// They lock versions that are due to expire, and try to delete them.
+    /// Clients lock versions that are due to expire, and try to delete them.
     Locks,
-    /// They write and read objects of 1 to 12 MiB, on six nodes with direct I/O.
+    /// Clients write and read objects of 1 to 12 MiB, on six nodes with direct I/O.
     Large,
-    /// They read the bucket's change feed.
+    /// Clients read the bucket's change feed.
     Feed,
     /// Two webhooks receive the bucket's notifications.
     Notify,
@@ -271,7 +271,7 @@ pub(crate) enum Work {
     Replicate,
     /// A second cluster is paired as a site, and both are promoted at random.
     Failover,
-    /// They write to a bucket whose snapshots are taken, read, restored and removed.
+    /// Clients write to a bucket whose snapshots are taken, read, restored and removed.
     History,
     /// A bucket is migrated from another store.
     Migrate,

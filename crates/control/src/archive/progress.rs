@@ -1,4 +1,7 @@
-//! What a leader knows about the archive of one range.
+//! A leader's view of one range's archive: the target disks, and how far each copy has advanced.
+//!
+//! An entry is first *requested*, then *cleared* once the root's archive has its dependencies, and
+//! *archived* when all working targets have it.
 
 use super::placement;
 use super::protocol::Fault;
@@ -68,7 +71,8 @@ pub(super) struct Progress {
     /// The targets, and the failing disks that they stand in for.
     pub(super) copies: BTreeMap<DiskId, CopyProgress>,
     targets: Vec<DiskId>,
-    /// What `targets` were chosen from, unless disks were excluded. Choosing ranks every disk of the cluster.
+    /// The inputs from which `targets` were chosen, unless disks were excluded. Cached because
+    /// choosing ranks every disk of the cluster.
     chosen_from: Option<(Epoch, Devices)>,
     required: usize,
     /// The last plan found no working disk.

@@ -39,7 +39,7 @@ struct Writer<'a> {
     tasks: Tasks<'a>,
     ranges: BTreeMap<RangeId, RangeTasks>,
     links: BTreeMap<DiskId, (Arc<Link>, Task)>,
-    /// What the disks of all ranges were chosen from.
+    /// The map epoch and devices from which the disks of all ranges were chosen.
     planned_from: Option<(Epoch, Devices)>,
     next_round: Option<Monotonic>,
     size_checks: SizeChecks,

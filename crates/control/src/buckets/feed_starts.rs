@@ -24,7 +24,7 @@ pub(crate) struct Checks {
     cursor: u64,
     /// Each with the number of checks left.
     due: BTreeMap<BucketId, (Bucket, u8)>,
-    /// What this leader has sent to all ranges of each bucket that is due.
+    /// The revisions that this leader has sent to all ranges of each due bucket.
     sent: BTreeMap<BucketId, Revisions>,
 }
 

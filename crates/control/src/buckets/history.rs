@@ -41,7 +41,7 @@ pub(crate) struct Pruner {
     changes: Option<RangeChanges>,
 }
 
-/// What earlier rounds have found for a bucket in a range.
+/// The results of earlier rounds for one bucket in one range.
 #[derive(Default)]
 struct Seen {
     /// The snapshot for which the range is frozen, and when that was first seen.
@@ -56,7 +56,7 @@ struct Seen {
     idle: Option<(u64, Monotonic)>,
 }
 
-/// What can make a version unnecessary, apart from time.
+/// The settings that, apart from time, can make a version unnecessary.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Rules {
     keep_ms: u64,

@@ -138,7 +138,7 @@ pub(crate) struct Mover {
     pub(crate) dead_after: Duration,
 }
 
-/// What the root leader has observed during its leadership.
+/// The root leader's observations during its leadership.
 #[derive(Default)]
 pub(crate) struct Observations {
     writes: Writes,
@@ -147,7 +147,7 @@ pub(crate) struct Observations {
     planning: Planning,
 }
 
-/// What one round of planning leaves for the next.
+/// The planning state that is kept between rounds.
 #[derive(Default)]
 struct Planning {
     inputs: PlanInputs,

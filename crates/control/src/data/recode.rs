@@ -56,7 +56,7 @@ pub(crate) struct Recoder {
     meter: Meter,
 }
 
-/// What decides, apart from a range's rows, whether it has work.
+/// The inputs, apart from a range's rows, that decide whether it has work.
 #[derive(Default, PartialEq, Eq)]
 struct Inputs {
     profiles: BTreeMap<BucketId, Profile>,

@@ -41,7 +41,8 @@ impl Versioned for RangeReport {
 pub struct VersionsReport {
     /// The root's version, and the version to which ranges may be raised.
     pub used: ApplyVersions,
-    /// What the metadata nodes support, and any other node that holds back an upgrade; an error says why one has no answer.
+    /// The versions supported by each metadata node, and by any other node that holds back an
+    /// upgrade. An error explains a missing reply.
     pub nodes: Vec<(NodeId, Result<NodeVersions, String>)>,
     /// The ranges that have not been raised yet, with their versions or the error that hides them.
     pub behind: Vec<(RangeId, Result<u32, String>)>,

@@ -53,7 +53,7 @@ impl Underway {
     }
 }
 
-/// What the worker keeps between rounds.
+/// The worker's state between rounds.
 #[derive(Default)]
 pub(crate) struct Rounds {
     /// Each also returns whether it succeeded.

@@ -31,7 +31,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(120);
 /// which 89.5% succeed.
 const DRAIN_PER_EVENT: Duration = Duration::from_millis(100);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// So many refused events are within their limits, whatever their keys.
+/// Up to this many refused events stay within the limits on refusals, whatever their keys.
 const REFUSED_EVENTS_SAFE: u64 = 1000;
 
 type Listing = BTreeMap<Vec<u8>, Etag>;

@@ -23,7 +23,7 @@ const ID: &str = "O4";
 pub(crate) struct Rotations {
     /// The fingerprints of the acknowledged master keys, in order.
     masters: Vec<String>,
-    /// Those of the rotations that may take effect at any time.
+    /// The fingerprints of unacknowledged rotations, which may take effect at any time.
     unconfirmed: Vec<String>,
     named: usize,
 }

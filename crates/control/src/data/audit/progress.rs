@@ -38,10 +38,11 @@ pub(super) struct Progress {
     pub(super) tokens: BTreeMap<DiskId, Token>,
     /// The disks that are no longer contacted, and why.
     pub(super) silent: BTreeMap<DiskId, String>,
-    /// What is left of this phase, by the range that held the keys when it began.
+    /// The unfinished cursors of this phase, by the range that held their keys when it began.
     pub(super) cursors: BTreeMap<RangeId, Cursor>,
     pub(super) report: AuditReport,
-    /// Of the cluster state at the start, without and with placement. `None`: the counts describe no single state.
+    /// Fingerprints of the cluster state at the start, without and with placement. `None` if the
+    /// counts describe no single state.
     pub(super) fingerprints: Option<[u64; 2]>,
     pub(super) interrupted: Duration,
 }
@@ -75,7 +76,7 @@ impl Progress {
 #[derive(Default)]
 pub(super) struct Checkpoints(Mutex<Option<(Monotonic, Progress)>>);
 
-/// What the root leader finds of an earlier audit.
+/// The state of an earlier audit, as the root leader finds it.
 pub(super) enum Inherited {
     Nothing,
     /// Its coordinator is still at work.

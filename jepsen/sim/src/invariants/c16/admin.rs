@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const BUCKETS: u64 = 3;
 const BURST_USERS: usize = 12;
 
-/// What was acknowledged. An entry is removed before the attempt to change it.
+/// The acknowledged changes. An entry is removed before the attempt to change it.
 #[derive(Default)]
 pub(super) struct Done {
     /// Whether each exists, and the term of that change.
