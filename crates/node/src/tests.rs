@@ -1,4 +1,4 @@
-//! A data node through its router, as a client sees it.
+//! Tests a data node through its HTTP router, and provides the fixtures of the other tests.
 
 mod busy_disks;
 mod clock;
@@ -118,7 +118,7 @@ impl Fixture {
         self.send(request.body(Body::from(content)).unwrap()).await
     }
 
-    /// A body in chunks, with `crc` in its trailer, that was announced to be `shorter` bytes longer.
+    /// Sends a chunked body with `crc` in its trailer, declared `shorter` bytes longer than it is.
     async fn put_in_chunks(
         &self,
         counter: u64,
@@ -177,8 +177,8 @@ async fn shards_are_put_and_read_in_ranges() {
 
 const CELL: usize = CELL_BYTES_MAX as usize;
 
-/// Sends shards as gateways do for slow clients, on a clock that goes by hand: each pauses once behind its first bytes. What each
-/// comes to.
+/// Sends shards that each pause once, on a manual clock, as gateways do for slow clients. Returns
+/// the refusal of each, if any.
 async fn put_with_pauses(pauses: &[(usize, u64)]) -> Vec<Option<ShardRefusal>> {
     use futures::StreamExt;
     let clock = Arc::new(clock::HandClock::default());
@@ -203,9 +203,9 @@ async fn put_with_pauses(pauses: &[(usize, u64)]) -> Vec<Option<ShardRefusal>> {
         let taking_its_time = async {
             waits.notified().await;
             clock.advance(Duration::from_secs(seconds));
-            // whoever has lost patience says so now
+            // Let expired timeouts fire.
             tokio::task::yield_now().await;
-            // what the disk was doing just then seems to have taken as long
+            // The clock jump makes a running disk operation look hung.
             clock::until(|| !store.is_silent()).await;
             goes_on.notify_one();
         };
@@ -217,23 +217,23 @@ async fn put_with_pauses(pauses: &[(usize, u64)]) -> Vec<Option<ShardRefusal>> {
     ends
 }
 
-/// Gateways serve clients that send a kilobyte a second. Nothing comes here before they have sent a whole stripe, and nobody would
-/// say so if the gateway had lost its power.
+/// Gateways serve clients as slow as a kilobyte per second, and forward only whole stripes. A
+/// gateway that loses power does not close its connection.
 #[tokio::test]
 async fn l1_a_shard_is_waited_for_as_long_as_the_slowest_client_takes_for_a_stripe() {
     let ends = put_with_pauses(&[(CELL, 1024), (CELL, 1200)]).await;
     assert_eq!(ends, [None, Some(ShardRefusal::BadBody)]);
 }
 
-/// Gateways that lose their power in the middle of many cells would keep all frames of a disk for as long as the slowest client may
-/// take, and it would take no large shard from others.
+/// Otherwise gateways that lose power in the middle of many cells would hold all frames of a disk
+/// for the timeout of the slowest client, and block all other large writes.
 #[tokio::test]
 async fn s5_the_rest_of_a_cell_is_not_waited_for_as_long_as_a_slow_client() {
     let ends = put_with_pauses(&[(CELL + 1, 20), (CELL + 1, 40), (CELL - 1, 40)]).await;
     assert_eq!(ends, [None, Some(ShardRefusal::BadBody), Some(ShardRefusal::BadBody)]);
 }
 
-/// A range that has these extents in its gc queue; `None`: it cannot be asked.
+/// A range with these extents in its GC queue. `None` makes it unreachable.
 struct Queue(Option<Vec<ExtentId>>);
 
 #[async_trait]
@@ -331,7 +331,7 @@ async fn a_checksum_in_the_trailer_is_judged_and_may_end_a_body_early() {
 #[tokio::test]
 async fn a_shard_that_ended_early_has_its_true_length_after_a_restart_too() {
     let mut fixture = start().await;
-    // less than a large shard has, where one was announced: it stays of the class that it was announced for
+    // A shard that ends early stays in the class of its declared length.
     for (counter, length, announced) in
         [(1, 500, 60_000), (2, 1_000, 900_000), (3, 524_288, 4 << 20)]
     {
@@ -356,7 +356,7 @@ async fn a_shard_that_ended_early_has_its_true_length_after_a_restart_too() {
             assert_eq!(fixture.get(counter, Some(&last)).await.2.len(), 1);
             let behind = fixture.get(counter, Some(&format!("bytes={length}-"))).await;
             assert_eq!(behind.0, StatusCode::RANGE_NOT_SATISFIABLE);
-            // repair will send it as long as it is: the same shard again
+            // Repair sends the same shard with its true length.
             let again = fixture.put(counter, bytes(length)).await;
             assert_eq!(refusal(&again), None);
         }
@@ -391,7 +391,7 @@ async fn refusals_have_their_word() {
     assert_eq!(refusal(&closed), Some(ShardRefusal::NotWritable));
 }
 
-/// Whoever reads `100 Continue` forgets the beginning of what he sends.
+/// A sender that receives `100 Continue` discards the start of its body.
 #[tokio::test]
 async fn d1_no_node_says_continue_to_a_shard_that_it_refuses() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -431,7 +431,7 @@ async fn a_ping_says_how_the_disks_are() {
     assert_eq!(reply.disks[0].disk, fixture.disk.0.to_be_bytes()[..]);
 }
 
-/// Else a rebuild would yield to itself, on a cluster that nobody uses.
+/// Otherwise a rebuild would throttle itself on an idle cluster.
 #[tokio::test]
 async fn moves_yield_to_the_reads_of_clients_and_not_to_their_own() {
     let dir = tempfile::tempdir().unwrap();

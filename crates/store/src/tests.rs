@@ -1,4 +1,5 @@
-//! What the store promises, on real files: bytes, idempotence, refusals, damage, recycling, restarts, and failing disks.
+//! Tests the store on real files: content, idempotence, refusals, damage, recycling, restarts and
+//! failing disks.
 
 mod compaction;
 mod crash_states;
@@ -125,8 +126,8 @@ async fn assert_reads(store: &Store, counter: u64, length: usize) {
     assert_eq!(bytes, Ok(content(counter, length)), "shard {counter} of {length}");
 }
 
-/// A copy of a disk as it lies there now: what a process that dies now leaves. Its store lives, and gives segments back
-/// meanwhile: only what two looks in a row have seen alike has been there at one moment.
+/// Copies a running store's directory, as a process crash would leave it. The store keeps freeing
+/// segments, so only two identical readings in a row form a consistent image.
 fn copy_dir(from: &Path, to: &Path) {
     let disk: &'static dyn Disk = &RealDisk;
     let seen_twice = |_| look_at(from).filter(|seen| look_at(from).as_ref() == Some(seen));
@@ -140,7 +141,7 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// A directory and all below it, files with their bytes; `None`: a file has gone meanwhile.
+/// Reads a directory tree. Returns `None` if a file disappeared meanwhile.
 fn look_at(dir: &Path) -> Option<BTreeMap<PathBuf, Option<Vec<u8>>>> {
     let disk: &'static dyn Disk = &RealDisk;
     let mut seen = BTreeMap::from([(dir.to_owned(), None)]);
@@ -163,7 +164,7 @@ fn segments(dir: &Path, class: &str) -> Vec<PathBuf> {
     RealDisk.list(&dir.join("seg")).unwrap().into_iter().filter(is_class).collect()
 }
 
-/// Turns one byte of a file that holds `needle` at the place where it does.
+/// Corrupts one byte of a file, relative to the position of `needle`.
 fn damage(path: &Path, needle: &[u8], at: usize) {
     let disk: &'static dyn Disk = &RealDisk;
     let bytes = disk.read(path).unwrap();
@@ -305,7 +306,7 @@ async fn thousands_are_deleted_with_one_sync_and_an_answer_for_each() {
     assert_eq!(store.delete_many(&keys[..2]).await, [(); 2].map(|()| Err(StoreError::Closed)));
 }
 
-/// Waits until nothing syncs any more; how many syncs there were.
+/// Waits until syncs stop, and returns their number.
 async fn settled(host: &Host, syncs: &AtomicU64) -> u64 {
     let mut before = syncs.load(Ordering::SeqCst);
     loop {
@@ -394,8 +395,8 @@ async fn a_damaged_block_is_never_served_and_can_be_written_again() {
     }
 }
 
-/// L1: while a disk is drained there is a new cluster map several times a second, and with each a node asks this of all its disks.
-/// Where it looked at all of a hundred million shards it did nothing else for days, and hardly gave up what had moved away.
+/// L1: during a drain the map changes several times a second, and each change triggers this query.
+/// It must not scan a hundred million shards.
 #[tokio::test]
 async fn l1_the_slots_of_a_disk_are_known_without_a_look_at_its_shards() {
     let dir = tempfile::tempdir().unwrap();
@@ -422,8 +423,7 @@ async fn l1_the_slots_of_a_disk_are_known_without_a_look_at_its_shards() {
     assert_eq!(open(dir.path()).await.slots(), all);
 }
 
-/// L1: with each ping a node says it of all its disks, and a large one has ten thousand segments. A node with many of them, among many
-/// others that ping it, did little else.
+/// L1: every ping reports this for all disks, and a large disk has ten thousand segments.
 #[tokio::test]
 async fn l1_what_the_shards_of_a_disk_take_is_known_without_a_look_at_its_segments() {
     let dir = tempfile::tempdir().unwrap();
@@ -531,7 +531,7 @@ async fn what_a_disk_refuses_it_refuses_in_one_sentence() {
     assert!(matches!(lost, StoreError::NoSuperblock(_)), "{lost}");
 }
 
-/// The real disk, but it counts syncs, fails them when told, and may be small.
+/// The real disk, with a sync counter, injectable sync failures and adjustable free space.
 struct TrickyDisk {
     syncs: Arc<AtomicU64>,
     /// Syncs until they fail; negative: never.
@@ -701,7 +701,7 @@ async fn a_full_disk_takes_tombstones_but_no_shards() {
     let Tricks { host, free_bytes, .. } = tricks();
     let store = open_on(&host, dir.path()).await.unwrap();
     put(&store, 1, 1_000).await.unwrap();
-    // the room of a prefill counts, and nobody knows whether it has ended
+    // A prefill takes space, and may or may not have finished.
     free_bytes.store(512 << 10, Ordering::SeqCst);
     assert_eq!(put(&store, 2, 1_000).await, Err(StoreError::Full));
     assert_eq!(put(&store, 3, 100_000).await, Err(StoreError::Full));
@@ -726,7 +726,7 @@ async fn a_disk_that_is_full_to_the_last_byte_goes_on_when_there_is_room_again()
     let free = disk.usage(Path::new("/disk")).unwrap().free_bytes;
     assert!(free < (1 << 20) + 40_000, "shards fill the disk up to the reserve, not to {free}");
     assert!(written > 50 && free + 8192 > 1 << 20, "and leave that alone: {free}");
-    // somebody else takes all of it: a deletion is refused, and surely not done
+    // Another user takes all the space. The deletion is refused and definitely has no effect.
     disk.set_capacity(Some((6 << 20) - free));
     let mut keys: Vec<ShardKey> = (0..written).map(key).collect();
     while store.delete(keys[0]).await == Ok(true) {

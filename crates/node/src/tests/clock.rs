@@ -1,21 +1,21 @@
-//! A clock that goes only when a test says so: nobody waits for it, and a machine that is busy changes nothing.
+//! A manual clock, so that tests neither sleep nor depend on the machine's load.
 
 use ashlar_host::{Clock, Host, Monotonic};
 use futures::future::BoxFuture;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// What the time is.
+/// The current time.
 #[derive(Default)]
 pub(super) struct HandClock(watch::Sender<Duration>);
 
 impl HandClock {
-    /// So much time passes at once.
+    /// Advances the time at once.
     pub(super) fn advance(&self, span: Duration) {
         self.0.send_modify(|now| *now += span);
     }
 
-    /// One second passes after the other, until something is so.
+    /// Advances one second at a time until the condition holds.
     pub(super) async fn advance_until(&self, is_so: impl Fn() -> bool) {
         let machine = Host::real().clock;
         while !is_so() {
@@ -40,7 +40,7 @@ impl Clock for HandClock {
     }
 }
 
-/// Waits until something is so, on the machine's own clock.
+/// Waits for a condition, in real time.
 pub(super) async fn until(is_so: impl Fn() -> bool) {
     let machine = Host::real().clock;
     while !is_so() {

@@ -1,5 +1,5 @@
-//! A node with one bad disk serves the others, says which one is out and why, and says of its shards that they are unknown,
-//! never that they are absent (D2); and disks come and go while it runs.
+//! A node with a failed disk serves the others, reports the failure, and treats the disk's shards
+//! as unknown, never as absent (D2). Disks can be added and removed online.
 
 use super::clock::{HandClock, until};
 use super::fleet::Fleet;
@@ -20,7 +20,7 @@ struct Several {
 }
 
 impl Drop for Several {
-    /// Lest a test that fails waits for what hangs.
+    /// Keeps a failed test from waiting for hung operations.
     fn drop(&mut self) {
         self.faulty.heal();
     }
@@ -94,7 +94,7 @@ async fn a_disk_that_cannot_be_opened_is_out_and_the_others_are_served() {
     let DiskCondition::Out(why) = condition(&node, &several.dirs[1]) else { panic!("it is out") };
     assert!(why.contains("/b/ashlar.super"), "{why}");
 
-    // what it has is unknown: neither absent, nor a disk that this node does not have
+    // Its shards are unknown: neither `not-found` nor `unknown-disk`.
     let read = get(&node, &at(bad, 1)).await;
     assert_eq!(refusal(&read), Some(ShardRefusal::Io));
     assert_eq!(refusal(&put(&node, &at(bad, 2), 10).await), Some(ShardRefusal::Io));
@@ -124,7 +124,7 @@ async fn a_node_of_which_no_disk_can_be_served_says_why() {
     let missing = vec![several.root.path().join("nowhere")];
     let error = several.start_with(config(missing)).await.unwrap_err().to_string();
     assert!(error.contains("nowhere does not exist") && !error.contains("lost"), "{error}");
-    // empty mount points of disks that were there: it is said how the node gets a new one
+    // With only empty mount points, the error explains how to add a new disk.
     let dirs = several.dirs[..2].to_vec();
     let known = dirs.iter().cloned().zip([DiskId(1), DiskId(2)]).collect();
     let lost = DataConfig { known, ..config(dirs) };
@@ -181,7 +181,7 @@ async fn a_directory_whose_disk_is_not_mounted_is_not_formatted() {
     assert_eq!(node.why_out(known[&several.dirs[1]]), Some(why));
     assert_eq!(RealDisk.list(&several.dirs[1]).unwrap().len(), 1, "the lock alone");
     node.stop().await;
-    // disks that have changed places are what their superblocks say
+    // Swapped disks are identified by their superblocks.
     RealDisk.remove_dir_all(&several.dirs[1]).unwrap();
     RealDisk.rename(&several.dirs[0], &several.dirs[1]).unwrap();
     RealDisk.rename(&several.root.path().join("unmounted"), &several.dirs[0]).unwrap();
@@ -191,7 +191,7 @@ async fn a_directory_whose_disk_is_not_mounted_is_not_formatted() {
     node.stop().await;
 }
 
-/// L1: the directory in which it was is still named, by the configuration or because the disk was added there.
+/// L1: the old directory is still listed, in the configuration or because the disk was added there.
 #[tokio::test]
 async fn l1_a_disk_that_is_mounted_elsewhere_is_not_out_because_its_old_directory_is_empty() {
     let several = Several::new();
@@ -213,13 +213,13 @@ async fn l1_a_disk_that_is_mounted_elsewhere_is_not_out_because_its_old_director
         service.ping(tonic::Request::new(PingRequest::default())).await.unwrap().into_inner();
     let told: Vec<bool> = ping.disks.iter().map(|disk| disk.out).collect();
     assert_eq!(told, [false], "gateways would write nothing to it");
-    // what the cluster refuses is the disk that is served
+    // A refusal by the cluster applies to the directory in service.
     node.put_out(disk, "it is an old image").await;
     assert!(node.store(disk).is_none());
     node.stop().await;
 }
 
-/// What can be read only with it must not be given up for lost meanwhile.
+/// Data that needs this disk must not be declared lost while it opens.
 #[test]
 fn d2_a_disk_that_is_being_opened_is_told_from_one_that_is_out() {
     let (disks, dir, disk) = (crate::disks::Disks::default(), Path::new("/d"), DiskId(7));
@@ -317,8 +317,8 @@ async fn a_disk_that_hangs_holds_up_neither_the_others_nor_the_stop() {
     writing.await.unwrap();
 }
 
-/// L1: it may hang until somebody pulls it out, and what was asked of it when that began is never answered. The other one has taken
-/// so long to open that the map has been looked at, and may not change again.
+/// L1: requests to the hung disk never complete. The other disk opens after the map was processed,
+/// and the map may not change again.
 #[tokio::test]
 async fn l1_a_disk_that_hangs_keeps_no_other_from_giving_up_what_has_moved_away() {
     let (mut several, clock) = (Several::new(), Arc::new(HandClock::default()));
@@ -346,13 +346,13 @@ async fn l1_a_disk_that_hangs_keeps_no_other_from_giving_up_what_has_moved_away(
     let second = Duration::from_secs(1);
     let source = Fleet::start(Profile::RS_1_0, 1).await;
     let given_up = async {
-        // the node looks once a second; what has left a disk then goes ten seconds later
+        // The node checks once a second, and deletes a departed slot ten seconds later.
         clock.advance(second);
         until(|| node.departures.of(left(bad)).is_some()).await;
         node.add_disk(&good_dir).await.unwrap();
         clock.advance(second);
         until(|| node.departures.of(left(good)).is_some()).await;
-        // not earlier: nothing more is asked of a disk that is known to hang
+        // Not earlier, because a disk that is known to hang gets no more requests.
         for operation in [Operation::Write, Operation::Sync] {
             let path = format!("{}/", bad_dir.display());
             several.faulty.add(Fault::always(operation, Trouble::Hang).on(&path));
@@ -397,7 +397,7 @@ async fn a_ping_says_that_a_disk_does_not_answer() {
     node.stop().await;
 }
 
-/// L1: nobody else knows of it, since others go around what cannot be read.
+/// L1: only the node knows, because readers work around read errors.
 #[tokio::test]
 async fn l1_a_node_says_that_a_disk_goes_on_failing_to_read() {
     const SHARDS: u64 = 12;
@@ -424,7 +424,7 @@ async fn l1_a_node_says_that_a_disk_goes_on_failing_to_read() {
         assert_eq!(refusal(&read), Some(ShardRefusal::Io));
     }
     assert!(told().await);
-    // whoever came to the disk before the clock was moved looks for a moment as if he had waited for hours
+    // An operation that started before the clock jump briefly looks hung.
     until(|| {
         let condition = condition(&node, &several.dirs[0]);
         matches!(condition, DiskCondition::Suspect(why) if why.starts_with("repeated read errors"))
@@ -498,7 +498,7 @@ async fn disks_come_and_go_while_the_node_runs() {
     node.stop().await;
 }
 
-/// A map by which the root knows a node and its disk as they are.
+/// A map with the current incarnations of a node and its disk.
 fn map_of(node: &DataNode) -> Arc<ClusterMap> {
     let DataConfig { node: id, incarnation, .. } = config(Vec::new());
     let (name, zone, address, roles) = (String::new(), String::new(), String::new(), Vec::new());

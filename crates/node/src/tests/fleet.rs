@@ -1,5 +1,5 @@
-//! Data nodes of one disk each and one placement group, without a network: what they ask of each other is answered by
-//! calling them. Each node has the map that the test has given it, as old as that may be.
+//! A fixture of single-disk data nodes and one placement group, connected by direct calls. The test
+//! controls which map each node has, however stale.
 
 use super::config;
 use crate::DataNode;
@@ -28,33 +28,33 @@ use tower::ServiceExt;
 pub(super) const PG: PgId = PgId(1);
 const DIR: &str = "/disk";
 
-/// What a test does when a shard has been read for a copy.
+/// A hook that runs when a shard has been read for a copy.
 pub(super) type OnRead = Box<dyn Fn(ExtentId) + Send>;
 
 pub(super) struct Fleet {
     pub(super) nodes: Vec<Arc<DataNode>>,
     pub(super) disks: Vec<DiskId>,
-    /// Under the files of each node.
+    /// The simulated disk of each node.
     media: Vec<SimDisk>,
-    /// Between these and the nodes.
+    /// The fault injectors on top of those disks.
     pub(super) faulty: Vec<FaultyDisk>,
-    /// As it is committed.
+    /// The committed map.
     map: Mutex<ClusterMap>,
-    /// Nodes that answer nobody.
+    /// Nodes that are offline.
     pub(super) away: Mutex<BTreeSet<usize>>,
-    /// The node whose disk answers no read, and how often it was asked.
+    /// The node whose disk hangs on reads, and the number of reads sent to it.
     pub(super) hangs: Mutex<Option<(usize, u32)>>,
-    /// All know of a switch before the copier has its answer.
+    /// Whether all nodes learn of a switch before the copier gets its reply.
     pub(super) hears_switches: AtomicBool,
-    /// Where a slot may go whose target takes nothing more.
+    /// The node to which a move can be redirected.
     pub(super) other: Mutex<Option<usize>>,
-    /// How large a slot may be for which that has room.
+    /// The largest slot that fits on that node.
     pub(super) room: AtomicU64,
-    /// What was handed on, by its number, and whether that was urgent.
+    /// The number of each forwarded extent, and whether it was urgent.
     pub(super) handed: Mutex<Vec<(u64, bool)>>,
-    /// An extent that a client writes while the first one is handed on.
+    /// An extent that a client writes while the first one is forwarded.
     pub(super) late: Mutex<Option<u64>>,
-    /// The cluster goes on from a backup, and nobody has said yet that what it lacks may go.
+    /// Whether a recovery hold is in place.
     pub(super) spares: AtomicBool,
     /// The extent of each read, in the order of the requests.
     pub(super) requested: Mutex<Vec<u64>>,
@@ -70,14 +70,14 @@ pub(super) fn extent(counter: u64) -> ExtentId {
 }
 
 impl Drop for Fleet {
-    /// Lest a test that fails waits for what hangs.
+    /// Keeps a failed test from waiting for hung operations.
     fn drop(&mut self) {
         self.faulty.iter().for_each(FaultyDisk::heal);
     }
 }
 
 impl Fleet {
-    /// So many nodes; the first are the homes of the group. All know the map.
+    /// Starts `nodes` nodes with the current map. The first ones hold the group's slots.
     pub(super) async fn start(profile: Profile, nodes: usize) -> Self {
         Self::start_by(Host::real().clock, profile, nodes).await
     }
@@ -166,7 +166,7 @@ impl Fleet {
         map.epoch = map.epoch.next();
     }
 
-    /// As the root does it.
+    /// Starts a move, as the root does.
     pub(super) fn begin_move(&self, slot: Slot, to: usize) -> SlotMove {
         let to = self.disks[to];
         self.change(|map| {
@@ -178,7 +178,7 @@ impl Fleet {
         SlotMove { group: PG, epoch: self.group().epoch, slot, to }
     }
 
-    /// The same, where the slot is sent elsewhere by the disk to which it moves.
+    /// Redirects a move, as the root does at the request of its target.
     pub(super) fn turn_move(&self, step: SlotMove) {
         self.change(|map| {
             let group = map.groups.get_mut(&PG).unwrap();
@@ -193,7 +193,7 @@ impl Fleet {
         self.change(|map| map.disks.get_mut(&disk).unwrap().state = DiskState::Dead);
     }
 
-    /// The root knows this start of the nodes, which all say that they are one.
+    /// Records this incarnation for all nodes in the map.
     pub(super) fn boot(&self, incarnation: u64) {
         let id = self.nodes[0].config.node;
         let (name, zone, address, roles) = (String::new(), String::new(), String::new(), vec![]);
@@ -201,7 +201,7 @@ impl Fleet {
         self.change(|map| drop(map.nodes.insert(id, node)));
     }
 
-    /// A sync fails on the disk of a node: it is read from then on, and takes nothing more.
+    /// Fails a sync on a node's disk, which makes it read-only.
     pub(super) async fn spoil(&self, node: usize) {
         let store = self.store(self.disks[node]);
         for counter in 900_000.. {
@@ -222,7 +222,8 @@ impl Fleet {
         }
     }
 
-    /// All nodes start anew in a cluster that goes on from a backup with this group, which has changed so often since then.
+    /// Restarts all nodes from a backup with the group `saved`, followed by `changes` changes of
+    /// it.
     pub(super) fn go_on_from(&self, saved: PlacementGroup, changes: u64) {
         self.spares.store(true, Ordering::Relaxed);
         let epoch = Epoch(saved.epoch.0 + changes);
@@ -231,7 +232,7 @@ impl Fleet {
         self.all_learn();
     }
 
-    /// The group is closed and empty, and ends.
+    /// Removes the closed, empty group.
     pub(super) fn strike_off(&self) {
         self.change(|map| {
             map.groups.remove(&PG);
@@ -283,7 +284,7 @@ impl Fleet {
         (disk, format!("{path}?{facts}"))
     }
 
-    /// Writes one shard as a writer does that knows the group so.
+    /// Writes one shard, as a writer with this version of the group.
     pub(super) async fn put(
         &self,
         group: &PlacementGroup,
@@ -300,7 +301,7 @@ impl Fleet {
         self.nodes[self.node_of(disk)].router().oneshot(request).await.unwrap().status()
     }
 
-    /// Writes a whole extent under the map as it is.
+    /// Writes a whole extent under the current map.
     pub(super) async fn put_extent(&self, counter: u64, length: usize) {
         let group = self.group();
         for slot in group.profile.slots() {
@@ -319,7 +320,7 @@ impl Fleet {
         true
     }
 
-    /// Turns a byte of a node's shard, and has a reader find it.
+    /// Corrupts a byte of a node's shard, and lets a reader detect it.
     pub(super) async fn rot(&self, node: usize, counter: u64, slot: Slot, at: usize) {
         self.rot_unseen(node, counter, slot, at);
         let key = ShardKey { extent: extent(counter), slot };
@@ -327,7 +328,7 @@ impl Fleet {
         assert_eq!(read, Err(StoreError::Corrupt));
     }
 
-    /// Turns a byte of the first shard of a node that has this content.
+    /// Corrupts a byte of the node's first shard with this content.
     pub(super) fn rot_unseen(&self, node: usize, counter: u64, slot: Slot, at: usize) {
         let key = ShardKey { extent: extent(counter), slot };
         let meta = self.store(self.disks[node]).meta(key).unwrap();
@@ -360,7 +361,7 @@ impl Fleet {
         self.nodes[node].give_up(at).await.unwrap()
     }
 
-    /// The same, if nothing is spared.
+    /// Deletes the slot unless a recovery hold is in place.
     pub(super) async fn give_up_if_released(&self, node: usize, slot: Slot) -> bool {
         let (disk, group) = (self.disks[node], PG);
         let slots = vec![SlotPlace { disk, group, slot }];
@@ -508,7 +509,7 @@ impl MoveSource for Fleet {
         let from = group.and_then(|group| group.target(step.slot));
         let from = from.ok_or_else(|| stale(known.as_ref()))?;
         self.turn_move(step);
-        // it waits for the map, and nobody else hears of it
+        // The node waits for the new map. No other node receives it.
         self.learns(self.node_of(from));
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! How a slot moves, as stories: what a write, a deletion, a restart or a loss in the middle comes to.
+//! Scenarios of slot moves that are interrupted by a write, a deletion, a restart or a disk loss.
 
 use super::Queue;
 use super::clock::{HandClock, until};
@@ -23,7 +23,7 @@ const SLOT: Slot = Slot(0);
 /// A short one, and one of the large class that takes several reads.
 const LENGTHS: [usize; 2] = [100, 600_000];
 
-/// Who has the moving slot's shards of these extents.
+/// Asserts that a node has the moving slot's shards of these extents.
 async fn assert_has(fleet: &Fleet, node: usize, counters: impl IntoIterator<Item = u64>) {
     for counter in counters {
         assert!(fleet.has(fleet.disks[node], counter, SLOT).await, "node {node} lacks {counter}");
@@ -81,7 +81,7 @@ async fn d2_a_write_under_the_old_epoch_whose_id_the_copier_has_passed_is_refuse
         fleet.put_extent(counter, 100).await;
     }
     let step = fleet.begin_move(SLOT, 3);
-    // everybody has heard of it but the home
+    // All nodes except the source have the new map.
     (1..4).for_each(|node| fleet.learns(node));
     let unheard = fleet.copy(step).await.unwrap_err();
     assert!(matches!(unheard, CopyError::NotListed(_)), "{unheard}");
@@ -178,7 +178,7 @@ async fn what_a_lost_home_had_is_computed_from_others() {
     fleet.stop().await;
 }
 
-/// A second disk is lost for good before the first one is rebuilt, and an operator says so.
+/// An operator declares a second disk dead before the first is rebuilt.
 #[tokio::test]
 async fn l1_a_lost_slot_moves_without_what_nobody_can_compute_any_more() {
     let fleet = Fleet::start(Profile::RS_2_1, 5).await;
@@ -207,7 +207,8 @@ async fn l1_a_lost_slot_moves_without_what_nobody_can_compute_any_more() {
     fleet.stop().await;
 }
 
-/// The slot had left a disk, which has not dropped it yet. Then too many others are lost, and an operator says so.
+/// The slot has left a disk that has not deleted it yet. Then too many other disks are declared
+/// dead.
 #[tokio::test]
 async fn d2_what_a_disk_has_left_of_a_slot_is_not_dropped_before_it_is_where_the_slot_is() {
     for profile in [Profile::RS_2_1, Profile::RS_1_1] {
@@ -230,7 +231,7 @@ async fn d2_what_a_disk_has_left_of_a_slot_is_not_dropped_before_it_is_where_the
     }
 }
 
-/// The slot that gets a home first arrives without anything, and counts as if it had all when the next one moves.
+/// The first slot is rebuilt empty, yet counts as complete when the next one moves.
 #[tokio::test]
 async fn d2_what_a_disk_has_left_of_a_slot_is_found_also_if_another_one_moves_first() {
     for profile in [Profile::RS_2_1, Profile::RS_1_1] {
@@ -251,7 +252,7 @@ async fn d2_what_a_disk_has_left_of_a_slot_is_found_also_if_another_one_moves_fi
     }
 }
 
-/// It is known what it has, and each read of it would be waited for.
+/// The hung disk can list its shards, but every read would time out.
 #[tokio::test]
 async fn l1_a_slot_leaves_a_disk_that_hangs_without_waiting_for_each_of_its_shards() {
     let fleet = Fleet::start(Profile::RS_2_1, 4).await;
@@ -268,7 +269,7 @@ async fn l1_a_slot_leaves_a_disk_that_hangs_without_waiting_for_each_of_its_shar
     fleet.stop().await;
 }
 
-/// What a node says when it is to delete a shard that its range lets go.
+/// Asks a node to collect a shard that its range confirms as garbage.
 async fn collect(fleet: &Fleet, node: usize, counter: u64, slot: Slot) -> CollectOutcome {
     let shards = vec![ShardName { disk: fleet.disks[node], extent: extent(counter), slot }];
     let request = CollectShards { at: KeyPoint::new(BucketId(42), []), shards };
@@ -276,7 +277,8 @@ async fn collect(fleet: &Fleet, node: usize, counter: u64, slot: Slot) -> Collec
     fleet.nodes[node].collect(&judge, &request).await.unwrap()[0]
 }
 
-/// The collector has asked all homes of an extent. One of them cannot delete its shard, and nobody can compute it any more.
+/// The collector has contacted all disks of an extent. One cannot delete its shard, which can no
+/// longer be reconstructed.
 #[tokio::test]
 async fn l1_a_slot_does_not_wait_for_what_its_disk_can_neither_read_nor_delete() {
     let fleet = Fleet::start(Profile::RS_2_1, 4).await;
@@ -445,7 +447,7 @@ async fn d2_a_damaged_shard_that_the_slot_has_moved_without_is_not_dropped() {
     fleet.stop().await;
 }
 
-/// Each of its blocks can be had, but not all at once that are read together.
+/// Each block can be reconstructed, but not a range of several.
 #[tokio::test]
 async fn d4_a_slot_does_not_move_without_what_is_damaged_in_other_blocks_elsewhere() {
     let fleet = Fleet::start(Profile::RS_2_1, 5).await;
@@ -457,7 +459,7 @@ async fn d4_a_slot_does_not_move_without_what_is_damaged_in_other_blocks_elsewhe
     fleet.copy(step).await.unwrap();
     assert_has(&fleet, 3, [1]).await;
 
-    // nor where it is sent on
+    // The same holds for a redirect.
     fleet.all_learn();
     let step = fleet.begin_move(SLOT, 4);
     fleet.all_learn();
@@ -573,7 +575,8 @@ async fn a_map_that_is_here_already_is_not_asked_for_again() {
     fleet.stop().await;
 }
 
-/// L1: the root would be asked for it some thirty times a second, by each node to which such a slot moves, for as long as it waits.
+/// L1: otherwise each node with a waiting move would request the map from the root about thirty
+/// times a second.
 #[tokio::test]
 async fn l1_a_slot_that_waits_asks_nobody_for_a_map_that_there_is_not() {
     let fleet = Fleet::start(Profile::RS_2_1, 4).await;
@@ -597,7 +600,7 @@ async fn l1_a_slot_that_waits_asks_nobody_for_a_map_that_there_is_not() {
     fleet.stop().await;
 }
 
-/// It may be a copy of the node to which the slot moves, and has other disks.
+/// The process may be a clone of the target's node, with other disks.
 #[tokio::test]
 async fn d4_a_start_that_the_root_has_not_taken_yet_takes_in_no_slot() {
     let fleet = Fleet::start(Profile::RS_2_1, 4).await;
@@ -657,12 +660,12 @@ async fn d2_a_slot_that_comes_back_waits_until_the_last_of_it_has_been_dropped()
     fleet.stop().await;
 }
 
-/// What the node that a slot leaves hears of it before the slot comes back.
+/// How much the source node learns before the slot returns.
 #[derive(Debug, Clone, Copy)]
 enum Hears {
     Nothing,
     Of,
-    /// And it has been started anew since.
+    /// It has also restarted since.
     AfterAStart,
 }
 
@@ -738,7 +741,7 @@ async fn d4_a_slot_that_is_back_is_not_taken_for_gone_because_a_disk_took_long_t
     let gone = fleet.map();
     let back = fleet.begin_move(SLOT, 0);
     fleet.all_learn();
-    // this start knows of no departure: so what is left here is a part of what the slot has
+    // This process knows of no departure, so the old shards count as part of the slot.
     fleet.copy(back).await.unwrap();
     fleet.nodes[0].slots_gone(&gone).await;
     // else a copy that does not know yet that it has ended would drop that first
@@ -765,7 +768,8 @@ async fn d2_what_is_left_where_a_slot_comes_back_stays_if_its_home_is_lost() {
     fleet.stop().await;
 }
 
-/// D3: a disk looks again only when the map changes, and that of the other move may come while it still drops other slots.
+/// D3: departed slots are listed again only when the map changes, and the other move may end while
+/// the disk is still deleting other slots.
 #[tokio::test]
 async fn d3_what_stays_because_another_slot_moves_is_not_taken_for_given_up() {
     let fleet = Fleet::start(Profile::RS_2_1, 5).await;
@@ -784,8 +788,8 @@ async fn d3_what_stays_because_another_slot_moves_is_not_taken_for_given_up() {
     fleet.stop().await;
 }
 
-/// Both slots had moved since the backup, so its map names homes that have dropped theirs. Then the group changes more often than it
-/// had since: by its epoch the only copies look like what was left behind.
+/// Both slots moved after the backup, so the restored map assigns them to disks that have deleted
+/// them. Once the group's epoch passes that of the shards, the only copies look like leftovers.
 #[tokio::test]
 async fn d2_the_only_copies_stay_where_data_had_moved_since_a_backup_until_they_are_released() {
     let fleet = Fleet::start(Profile::RS_1_1, 4).await;
@@ -818,7 +822,7 @@ async fn d2_the_only_copies_stay_where_data_had_moved_since_a_backup_until_they_
     fleet.stop().await;
 }
 
-/// The slot comes back before it was given up, or because its disk could delete nothing. What its home lists may have rotted there.
+/// The slot returns before its old copy is deleted. The shards on its assigned disk may be corrupt.
 #[tokio::test]
 async fn d4_what_a_slot_has_left_behind_is_dropped_only_if_its_home_has_it_no_more() {
     let fleet = Fleet::start(Profile::RS_2_1, 4).await;
@@ -841,7 +845,7 @@ async fn d4_what_a_slot_has_left_behind_is_dropped_only_if_its_home_has_it_no_mo
     fleet.stop().await;
 }
 
-/// L1: else the slot would be sent elsewhere, as from a disk that takes nothing more.
+/// L1: otherwise the move would be redirected, as if the disk refused writes.
 #[tokio::test]
 async fn l1_a_slot_comes_back_also_where_its_disk_cannot_read_all_that_it_has_left() {
     let fleet = Fleet::start(Profile::RS_2_1, 4).await;
@@ -872,8 +876,8 @@ async fn r12_a_node_that_has_started_anew_takes_no_write_before_it_knows_the_map
     fleet.stop().await;
 }
 
-/// All disks of a group were away, and an operator has given them up. A gateway that has not heard of it would be told that what it
-/// writes is safe.
+/// All disks of a group were offline and declared dead. A gateway with a stale map must not get an
+/// acknowledgement from them.
 #[tokio::test]
 async fn d1_a_disk_that_was_given_up_takes_no_write_when_it_is_back() {
     let fleet = Fleet::start(Profile::RS_1_2, 4).await;
@@ -886,7 +890,7 @@ async fn d1_a_disk_that_was_given_up_takes_no_write_when_it_is_back() {
     fleet.stop().await;
 }
 
-/// What has come for the slot since it began to move is nowhere else.
+/// Shards written since the move began exist only on the target.
 #[tokio::test]
 async fn d4_a_disk_that_takes_nothing_more_hands_on_what_it_has_before_the_slot_goes_elsewhere() {
     let fleet = Fleet::start(Profile::RS_2_1, 5).await;
@@ -944,7 +948,7 @@ async fn d4_a_slot_that_goes_back_home_brings_what_has_come_meanwhile() {
     fleet.stop().await;
 }
 
-/// Clients of the other disk go first, as long as none waits for the slot.
+/// Clients of the new target have priority until writes wait for the slot.
 #[tokio::test]
 async fn l1_what_is_handed_on_is_urgent_only_while_the_slot_takes_no_writes() {
     let fleet = Fleet::start(Profile::RS_2_1, 5).await;
@@ -959,7 +963,7 @@ async fn l1_what_is_handed_on_is_urgent_only_while_the_slot_takes_no_writes() {
     fleet.stop().await;
 }
 
-/// An earlier start may have sent the slot elsewhere, and the root may not have judged that yet.
+/// An earlier incarnation may have requested a redirect that the root has not yet decided.
 #[tokio::test]
 async fn d4_a_start_that_the_root_has_not_taken_yet_takes_no_write_for_a_slot_that_moves_to_it() {
     let fleet = Fleet::start(Profile::RS_2_1, 4).await;
@@ -976,7 +980,7 @@ async fn d4_a_start_that_the_root_has_not_taken_yet_takes_no_write_for_a_slot_th
     fleet.stop().await;
 }
 
-/// The root forgets its answers in time, and judges the same command anew when it is sent again.
+/// The root eventually forgets its replies, and evaluates a retried command as new.
 #[tokio::test]
 async fn d4_a_disk_takes_no_write_for_a_slot_that_the_root_has_sent_elsewhere_and_forgotten() {
     let fleet = Fleet::start(Profile::RS_2_1, 5).await;
@@ -988,7 +992,7 @@ async fn d4_a_disk_takes_no_write_for_a_slot_that_the_root_has_sent_elsewhere_an
     fleet.stop().await;
 }
 
-/// By then all that was in the group may have gone, and the group with it.
+/// By the time of the retry, the group may have been emptied and removed.
 #[tokio::test]
 async fn c7_a_group_that_has_ended_leaves_open_whether_its_slot_was_sent_elsewhere() {
     let fleet = Fleet::start(Profile::RS_2_1, 5).await;
@@ -1000,7 +1004,7 @@ async fn c7_a_group_that_has_ended_leaves_open_whether_its_slot_was_sent_elsewhe
     fleet.stop().await;
 }
 
-/// The root refuses to send the slot elsewhere, because it knows more of the group than the disk to which the slot moves.
+/// Asserts that writes stay refused after the root has rejected a redirect as stale.
 async fn assert_takes_no_write_again(fleet: &Fleet, step: SlotMove, old: &PlacementGroup) {
     *fleet.other.lock().unwrap() = Some(4);
     let target = &fleet.nodes[3];
@@ -1037,7 +1041,7 @@ async fn d4_what_a_disk_cannot_read_of_a_slot_that_it_sends_back_home_is_compute
     fleet.stop().await;
 }
 
-/// L1: the slot could go nowhere else, and as long as it moved, that of a lost disk was not rebuilt.
+/// L1: otherwise the move could not end, and would block the rebuild of a lost disk.
 #[tokio::test]
 async fn l1_a_slot_goes_back_home_also_if_what_only_its_home_can_read_was_copied_already() {
     let fleet = Fleet::start(Profile::RS_2_1, 4).await;
@@ -1077,8 +1081,8 @@ async fn l1_a_slot_is_sent_on_without_what_its_disk_can_neither_read_nor_delete(
     fleet.stop().await;
 }
 
-/// L1: what a writer has given up lies on some disks for good. As long as its slot moved, no other one of the group could, also if
-/// its disk was lost.
+/// L1: an abandoned write can leave shards that cannot be reconstructed. They must not block the
+/// move, and with it the rebuild of other slots.
 #[tokio::test]
 async fn l1_a_slot_goes_to_another_disk_without_what_is_damaged_and_cannot_be_computed() {
     let fleet = Fleet::start(Profile::RS_2_1, 5).await;
@@ -1100,7 +1104,7 @@ async fn l1_a_slot_goes_to_another_disk_without_what_is_damaged_and_cannot_be_co
     fleet.stop().await;
 }
 
-/// L1: what was written there never ended, and what is there could not be read.
+/// L1: on a hung target, writes never end and reads never return.
 #[tokio::test]
 async fn l1_a_slot_goes_to_another_disk_also_if_the_one_to_which_it_moves_hangs() {
     let clock = Arc::new(HandClock::default());
@@ -1159,7 +1163,7 @@ async fn l1_a_slot_is_sent_on_only_where_all_of_it_finds_room() {
     fleet.stop().await;
 }
 
-/// Its home must give it away, and the only other disk has no room for it.
+/// The slot must leave its disk, but does not fit on the only other one.
 #[tokio::test]
 async fn l1_a_slot_for_which_no_disk_has_room_is_not_copied_to_and_fro_for_ever() {
     let fleet = Fleet::start(Profile::RS_2_1, 4).await;

@@ -1,6 +1,6 @@
-//! Random interleavings of writes, moves, switches, drops, deletions and losses, each party with a map as old as it may
-//! be, over the real nodes: after each step everything that was acknowledged has its shards (D1, D2, D4), and when all
-//! have come to rest, it has them where the map says, and nowhere else.
+//! Random interleavings of writes, moves, switches, cleanups, deletions and disk losses on real
+//! nodes with stale maps. After each step, every acknowledged extent has its shards (D1, D2, D4).
+//! At the end, they are exactly where the map assigns them.
 
 use super::fleet::{Fleet, extent};
 use ashlar_store::ShardKey;
@@ -33,7 +33,7 @@ enum Step {
         to: usize,
     },
     Copy,
-    /// The disk to which the slot moves takes nothing more, and sends it elsewhere, or back.
+    /// The target refuses writes, and redirects the move to another disk or back to the source.
     HandOn {
         to: usize,
     },
@@ -41,7 +41,7 @@ enum Step {
         node: usize,
         slot: u8,
     },
-    /// Nothing names an extent any more, and it is collected.
+    /// An extent becomes unreferenced and is collected.
     Delete {
         extent: usize,
     },
@@ -82,10 +82,11 @@ struct Written {
     pending: Vec<Slot>,
     acked: Vec<Slot>,
     state: State,
-    /// Shards on disks that were no place of their slot any more when it was deleted, and had not given it up yet.
+    /// Old copies that disks had not yet cleaned up when the extent was deleted.
     left: Vec<(Slot, DiskId)>,
-    /// The slot of one of these came back there before it was given up, and its home was lost: then it is kept. Or one of
-    /// these has never been a home of the slot, and may be kept. Or a shard was copied from a disk that was lost by then.
+    /// Shards may legitimately survive the deletion: a slot returned before its cleanup while its
+    /// assigned disk was lost, a disk with an old copy was never assigned the slot, or a shard was
+    /// copied from a lost disk.
     is_kept: bool,
 }
 
@@ -99,9 +100,10 @@ enum State {
 
 struct Model {
     fleet: Fleet,
-    /// The target of the move was lost, and what only that had has not been computed anew yet.
+    /// The move's target was lost, and the shards that only it had are not yet rebuilt.
     is_retargeted: bool,
-    /// Disks that may have something of a slot although it has never been theirs: nobody asks them to delete it.
+    /// Disks that may have shards of a slot never assigned to them. The collector does not contact
+    /// them.
     strays: BTreeSet<(Slot, DiskId)>,
     writers: Vec<PlacementGroup>,
     extents: Vec<Written>,
@@ -147,7 +149,7 @@ impl Model {
         self.extents.push(Written { counter, group, pending, acked, state, left, is_kept });
     }
 
-    /// A writer does not hear of losses: it sends to a lost disk as long as its map does not say so.
+    /// Sends a shard by the writer's own map, even to a disk that has been lost since.
     async fn send(&mut self, number: usize) {
         let open = self.extents.iter_mut().filter(|written| written.state == State::Open);
         let Some(written) = open.into_iter().nth(number % 4) else { return };
@@ -173,7 +175,7 @@ impl Model {
         }
     }
 
-    /// Where the home of a moving slot is lost, its target keeps what it has: it may be the last of it.
+    /// If the source of a move is lost, the target keeps its old shards, which may be the last.
     fn note_kept(&mut self) {
         let group = self.fleet.group();
         let Some((slot, target)) = group.moving else { return };
@@ -193,13 +195,14 @@ impl Model {
             return;
         };
         let step = SlotMove { group: group.id, epoch: group.epoch, slot, to };
-        // what delays it is part of the game
+        // Failed rounds are expected.
         drop(self.fleet.copy(step).await);
         self.is_retargeted &= self.fleet.group().moving.is_some();
         self.note_copied_from_lost(group.homes[usize::from(slot.0)], step);
     }
 
-    /// Nothing is deleted on a lost disk. If that still answers, a target that has not heard of the loss copies all that it has.
+    /// Nothing is deleted on a lost disk. If it still responds, a target with a stale map copies
+    /// all its shards.
     fn note_copied_from_lost(&mut self, home: DiskId, step: SlotMove) {
         let known = self.fleet.nodes[self.fleet.node_of(step.to)].map();
         if !self.fleet.is_lost(home) || !known.is_read(home) {
@@ -212,7 +215,7 @@ impl Model {
         }
     }
 
-    /// What nobody but a lost target had is not at the home, so that the slot cannot go back before it is computed anew.
+    /// A move cannot return to its source until the shards that only a lost target had are rebuilt.
     async fn hand_on(&mut self, to: usize) {
         let (group, other) = (self.fleet.group(), self.fleet.disks[to]);
         let moving = group.moving.filter(|(_, target)| !self.fleet.is_lost(*target));
@@ -230,12 +233,13 @@ impl Model {
         if !is_home {
             self.strays.insert((slot, other));
         }
-        // what delays it is part of the game
+        // Failed redirects are expected.
         drop(node.hand_on(step, &self.fleet).await);
         self.note_kept();
     }
 
-    /// The collector knows the map as it is, and asks all places at once; what is away is asked when it is back.
+    /// The collector uses the current map and contacts all disks at once, and offline ones when
+    /// they return.
     async fn delete(&mut self, number: usize) {
         let named = self.extents.iter_mut().filter(|written| written.state == State::Acknowledged);
         let Some(written) = named.into_iter().nth(number) else { return };
@@ -254,7 +258,7 @@ impl Model {
         written.state = State::Deleted;
     }
 
-    /// What was acknowledged short survives one loss: a second one comes only when the first has been made good.
+    /// A degraded write survives one loss, so a second follows only after the first is repaired.
     fn lose(&mut self, node: usize) {
         let (map, group) = (self.fleet.map(), self.fleet.group());
         let disk = self.fleet.disks[node];
@@ -268,7 +272,7 @@ impl Model {
         }
     }
 
-    /// The good shards of what was acknowledged: all that were, but for what lay on a lost disk.
+    /// Checks that every acknowledged shard is intact, except those on lost disks.
     async fn check(&self) {
         let group = self.fleet.group();
         for written in self.extents.iter().filter(|written| written.state == State::Acknowledged) {
@@ -291,7 +295,7 @@ impl Model {
         }
     }
 
-    /// Everybody hears of everything, and what moves arrives.
+    /// Gives all nodes the current map, and finishes the moves.
     async fn rest(&mut self) {
         self.fleet.away.lock().unwrap().clear();
         while let Some(written) =
@@ -392,7 +396,7 @@ async fn is_copied_from_a_lost_home(target_hears_of_the_loss: bool) -> bool {
     is_copied
 }
 
-/// No range names such a shard, so no object comes back with it. It is left for the audit (ADR 12).
+/// No range references such a shard, so no object reappears. It is left for the audit (ADR 12).
 #[tokio::test]
 async fn c6_what_was_deleted_is_copied_from_a_lost_home_only_by_who_has_not_heard_of_the_loss() {
     assert!(is_copied_from_a_lost_home(false).await);

@@ -1,4 +1,4 @@
-//! What is damaged is healed from others, as far as others have it.
+//! Damaged shards are repaired from the other disks, as far as those allow.
 
 use super::fleet::{Fleet, extent};
 use crate::ColumnSource;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const SLOT: Slot = Slot(0);
 
-/// The other nodes. Of the first extents they have lost too much.
+/// The other nodes, which cannot reconstruct the first extents.
 struct Others {
     fleet: Arc<Fleet>,
     lost_up_to: ExtentId,
@@ -52,7 +52,8 @@ async fn d5_what_nobody_can_heal_keeps_no_other_shard_from_being_healed() {
     fleet.stop().await;
 }
 
-/// L1: sixteen were healed with each step, and the steps of a disk that holds little are half a minute apart.
+/// L1: the steps of a nearly empty disk are half a minute apart, so sixteen repairs per step are
+/// too few.
 #[tokio::test]
 async fn l1_all_that_is_known_to_be_damaged_is_healed_behind_one_step() {
     const DAMAGED: u64 = 50;
@@ -85,7 +86,7 @@ async fn d4_shards_that_are_damaged_in_different_blocks_heal_each_other() {
     fleet.stop().await;
 }
 
-/// L1: on a single disk nothing can ever be made good. Most of a long shard was written with each step, for as long as the node ran.
+/// L1: on a single disk repairs never succeed. Each step must not rewrite most of a long shard.
 #[tokio::test]
 async fn l1_what_nobody_can_heal_is_not_written_again_with_each_step() {
     let fleet = Arc::new(Fleet::start(Profile::RS_2_1, 3).await);
@@ -104,7 +105,7 @@ async fn l1_what_nobody_can_heal_is_not_written_again_with_each_step() {
     fleet.stop().await;
 }
 
-/// L1: it may take seconds to say that it cannot read a sector, and nobody else is served meanwhile. It was asked with each step.
+/// L1: a read of a bad sector can stall the disk for seconds, so each step must not repeat it.
 #[tokio::test]
 async fn l1_a_disk_is_not_asked_again_for_what_is_damaged_there() {
     let fleet = Arc::new(Fleet::start(Profile::RS_2_1, 3).await);
@@ -117,7 +118,7 @@ async fn l1_a_disk_is_not_asked_again_for_what_is_damaged_there() {
     node.heal_disk(&store, &others(2)).await;
     assert_eq!(store.damaged_shards().len(), 2);
     disk.add(Fault::always(Operation::Read, Trouble::Hang));
-    // of the second one others have enough by now
+    // The second shard can now be reconstructed.
     let source = others(1);
     let healing = Box::pin(node.heal_disk(&store, &source));
     let ended = Host::real().clock.timeout(Duration::from_secs(40), healing).await;

@@ -1,5 +1,5 @@
-//! A sync of a data node's disk fails, whichever it is (D1): nothing that was acknowledged is lost, and within a second the
-//! disk takes no more writes, so that gateways write elsewhere.
+//! Whichever sync of a disk fails, no acknowledged shard is lost (D1), and the disk refuses writes
+//! within a second, so that gateways write elsewhere.
 
 use super::disks::{at, get, put};
 use super::*;
@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 const DIR: &str = "/disk";
-/// The contract's: after that, writes go on elsewhere.
+/// The guaranteed time until writes go elsewhere.
 const NOTICED_WITHIN: Duration = Duration::from_secs(1);
 
 fn host(disk: &FaultyDisk) -> Host {
@@ -21,12 +21,13 @@ async fn start_on(disk: &FaultyDisk) -> Option<Arc<DataNode>> {
     Some(node)
 }
 
-/// Every tenth shard is a large one, which has a way of its own to the disk.
+/// Every tenth shard is large, to cover that write path too.
 fn length_of(counter: u64) -> usize {
     if counter % 10 == 9 { 70_000 } else { 500 }
 }
 
-/// Puts one shard after another until the sync of this number has failed and the disk is refused; which were acknowledged.
+/// Writes shards until sync number `nth` has failed and the disk refuses writes. Returns the
+/// acknowledged ones.
 async fn work(node: &Arc<DataNode>, disk: &FaultyDisk, nth: u64) -> Vec<u64> {
     let (id, clock) = (node.disks()[0].id, &node.host.clock);
     let (mut acknowledged, mut failed_at) = (Vec::new(), None);
@@ -58,7 +59,7 @@ async fn d1_a_failed_sync_at_each_of_the_first_200_loses_nothing_that_was_acknow
         let disk = FaultyDisk::new(Arc::new(sim.boot()));
         disk.add(Fault::once(Operation::Sync, Trouble::Error(io::ErrorKind::Other), nth));
         let mut acknowledged = Vec::new();
-        // where the disk could not even be made one, there is no node
+        // If the format fails, the node does not start.
         let first = start_on(&disk).await;
         if let Some(node) = &first {
             served += 1;

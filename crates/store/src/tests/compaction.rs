@@ -1,6 +1,6 @@
-//! What compaction promises: room comes back from small segments that are mostly garbage; it costs less than three tenths
-//! of what is put; whatever it moves stays what it was, for readers, for racing puts and deletions, and through a cut at
-//! any step; and nothing that was deleted comes back (C1, C6, D5, D9).
+//! Compaction frees small segments that are mostly garbage, and writes less than 30% of what
+//! clients write. Moved shards stay intact under reads, concurrent writes and deletions, and a
+//! power loss at any step, and deleted shards never reappear (C1, C6, D5, D9).
 
 use super::sim::*;
 use super::{assert_reads, content, key, meta};
@@ -105,7 +105,8 @@ async fn l1_moves_go_on_in_room_that_is_allocated_when_the_disk_has_none_left_fo
     while put(&store, next, SMALL).await.is_ok() {
         next += 1;
     }
-    // what the first one gives back is the next one to be filled: nothing else is free for the moves of the others
+    // The first freed segment becomes the next active one. No other space is free for the remaining
+    // moves.
     delete(&store, (0..378).step_by(3)).await;
     until(&store, "there is room", |_| store.usage().free > 0).await;
     put(&store, next, SMALL).await.unwrap();
@@ -152,7 +153,7 @@ async fn moves_cost_less_than_three_tenths_of_what_is_put_where_room_is_plenty()
     let mut live: Vec<u64> = (0..800).collect();
     fill(&store, 0..800).await;
     let mut next = 800;
-    // five times over, whatever lives is as likely as any other to be deleted
+    // Replace the data five times over, deleting uniformly at random.
     while next < 4_800 {
         let mut gone = BTreeSet::new();
         while gone.len() < 32 {
@@ -165,7 +166,7 @@ async fn moves_cost_less_than_three_tenths_of_what_is_put_where_room_is_plenty()
         }
         fill(&store, next - 32..next).await;
     }
-    // on a busy machine it is behind with the last ones
+    // On a busy machine compaction lags behind.
     let is_back = |space: &Space| space.small_bytes < 3 * space.small_live_bytes;
     let space = until(&store, "room comes back", is_back).await;
     let put_bytes = next * small_span(SMALL as u64);
@@ -230,7 +231,7 @@ async fn a_tombstone_stays_while_an_older_record_of_its_key_lies_anywhere() {
         assert_eq!(store.read(key(counter), 0, 1).await, Err(StoreError::NotFound), "{counter}");
     }
     assert_reads(&store, 3, SMALL).await;
-    // when the record is gone, so is the need
+    // Once the dead record is gone, the tombstone is no longer needed.
     delete(&store, 3..60).await;
     until(&store, "the first segment goes", |_| {
         !segments(&disk, "s-")
@@ -332,7 +333,7 @@ async fn a_damaged_shard_is_moved_as_damaged_and_can_be_replaced_meanwhile() {
     assert_reads(&store, 0, 100_000).await;
 }
 
-/// Puts and deletes while segments are moved; `false`: the power went.
+/// Writes and deletes during compaction. Returns `false` after a power loss.
 async fn churn(store: &Store, known: &mut BTreeMap<u64, Known>) -> bool {
     for round in 0..4u64 {
         for counter in 100 * round..100 * round + 90 {

@@ -1,11 +1,12 @@
-//! Every crash state of short scripts: for each moment of a script, the disk as a power cut may leave it, with un-synced
-//! sectors, holes, lengths and names kept or dropped in all ways where these are few, and in a sample of them where they
-//! are many. Each distinct image is opened once; what it shows is compared with what a client knew at that moment: what
-//! was acknowledged is there, nothing deleted is back, nothing never written appears, no byte is wrong, and the disk goes
-//! on (C1, C6, D5, D9).
+//! Enumerates the crash states of short scripts.
 //!
-//! Each test has a floor of distinct images, so that a script that shrinks is noticed: together they are more than 100,000
-//! (`docs/guarantees.md`).
+//! At each moment of a script, unsynced sectors, holes, lengths and names are kept or dropped in
+//! every combination, or in a sample if there are many. Each distinct image is opened once and
+//! compared with the client's knowledge at that moment: acknowledged shards exist, deleted and
+//! unwritten ones do not, no byte is wrong, and the disk stays usable (C1, C6, D5, D9).
+//!
+//! Each test asserts a minimum of distinct images, so that a shrinking script is noticed. Together
+//! they exceed 100,000 (`docs/guarantees.md`).
 
 use super::sim::{DIR, new_disk, runs, until};
 use super::{content, futures_join, key, meta};
@@ -17,16 +18,16 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The least that is a large shard.
+/// The size of the smallest large shard.
 const LARGE: usize = 64 * 1024;
-/// Together with what lies there, too little to prefill: so an image is as small as its records.
+/// Too small for prefilling, so an image is no larger than its records.
 const CAPACITY: u64 = 3 << 20;
-/// Images of this many end in a second cut, and are opened again.
+/// One in this many images gets a second power loss and is opened again.
 const REOPENED: usize = 16;
-/// A shard that every image takes, to show that it goes on.
+/// A shard that is written to every image, to show that it is usable.
 const PROBE: u64 = 999_999;
 
-/// What a cut may leave of a shard.
+/// The states in which a power loss may leave a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct May {
     be_absent: bool,
@@ -46,25 +47,25 @@ impl May {
         Self { be_absent: true, ..self }
     }
 
-    /// A byte of it was turned.
+    /// A byte of it was corrupted.
     fn or_damaged(self) -> Self {
         Self { be_damaged: true, ..self }
     }
 }
 
-/// What an image shows of a shard.
+/// The state of a shard in an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Seen {
     Whole(usize),
     Damaged,
 }
 
-/// What an image shows.
+/// The state of all shards in an image.
 type Shown = BTreeMap<u64, Seen>;
 
 type Knowledge = BTreeMap<u64, May>;
 
-/// A script that runs: its disk, and what a client knows since which moment.
+/// A running script: its disk, and the history of the client's knowledge.
 struct Script {
     disk: SimDisk,
     large_segment_bytes: u64,
@@ -73,11 +74,12 @@ struct Script {
     since: Vec<(usize, Knowledge)>,
 }
 
-/// Large segments in which two of the least shards find room, and such in which five do.
+/// Sizes of large segments that hold two and five of the smallest large shards.
 const LARGE_SEGMENT_BYTES: u64 = 160 * 1024;
 const LARGER_SEGMENT_BYTES: u64 = 370 * 1024;
 
-/// Opens an image: its workers run on this thread, for threads would take longer than what they do.
+/// Opens an image with its workers on this thread, because starting threads would dominate the
+/// time.
 async fn open(disk: &SimDisk) -> Result<Store, StoreError> {
     let host = Host { tasks: Arc::new(LocalTasks), ..Host::real() };
     open_on(host, disk, LARGE_SEGMENT_BYTES).await
@@ -121,7 +123,7 @@ impl Script {
         Self { disk, large_segment_bytes, store, now, since }
     }
 
-    /// From now on each batch is followed by an addendum to the last checkpoint.
+    /// From now on each batch is followed by an incremental checkpoint.
     fn save_always(&self) {
         self.store.core.scan_bytes_max.store(1, Ordering::Relaxed);
     }
@@ -162,7 +164,7 @@ impl Script {
         self.note(counters.iter().map(|&counter| (counter, GONE)));
     }
 
-    /// Turns a byte of a shard's content.
+    /// Corrupts a byte of a shard's content.
     fn damage(&mut self, counter: u64) {
         let entry = self.store.core.entry(key(counter)).expect("it is there");
         let header = if entry.meta.length < LARGE as u64 { 128 } else { 4096 };
@@ -180,7 +182,7 @@ impl Script {
         self.store = opened.expect("the disk opens again");
     }
 
-    /// Ends, and judges every moment; each with about so many images.
+    /// Ends the script, and checks about `images_a_moment` images of every moment.
     async fn judge(self, name: &str, images_a_moment: usize) -> Tally {
         let Self { disk, store, since, .. } = self;
         let moments = disk.take_moments();
@@ -203,7 +205,7 @@ async fn put_in_steps(store: &Store, counter: u64, length: usize) -> Result<(), 
     super::put(store, counter, length).await
 }
 
-/// The last that was noted before a moment. Until the disk is formatted there is nothing to know.
+/// The client's latest knowledge before a moment. It is empty until the disk is formatted.
 fn known_at(since: &[(usize, Knowledge)], moment: usize) -> &Knowledge {
     let later = since.partition_point(|(begun, _)| *begun <= moment);
     &since[later - 1].1
@@ -217,7 +219,8 @@ struct Tally {
     contents: Contents,
 }
 
-/// What shards were written with, by number and length: to make it anew for each image took a sixth of the time.
+/// Caches shard contents by number and length. Generating them for each image takes a sixth of the
+/// time.
 #[derive(Default)]
 struct Contents(HashMap<(u64, usize), Bytes>);
 
@@ -267,7 +270,7 @@ fn compare(shown: &Shown, known: &Knowledge, when: &str) {
     }
 }
 
-/// Opens an image, reads all of it, and works on.
+/// Opens an image, reads all shards, and writes to it.
 async fn look_at(image: &SimDisk, contents: &mut Contents, is_opened_again: bool) -> Shown {
     let store = open(image).await.expect("the disk opens after a cut");
     let shown = read_all(&store, contents);
@@ -289,7 +292,7 @@ async fn look_at(image: &SimDisk, contents: &mut Contents, is_opened_again: bool
     shown
 }
 
-/// What the index has, and whether it reads; right bytes or none.
+/// Reads every indexed shard. Each read must return the right bytes or an error.
 fn read_all(store: &Store, contents: &mut Contents) -> Shown {
     let read = |crate::ShardMeta { key, .. }| {
         let entry = store.core.entry(key).expect("it is listed");
@@ -388,7 +391,8 @@ async fn a_cut_while_shards_are_deleted() {
 async fn a_cut_while_damaged_shards_are_replaced() {
     let mut script = Script::on_a_new_disk().await;
     script.put(&[(1, 300), (2, LARGE), (3, 700)]).await;
-    // it says that those before it were durable: else damage in the last batch is a torn tail
+    // This record proves the earlier ones durable. Otherwise damage in the last batch counts as a
+    // torn write.
     script.put(&[(4, 100)]).await;
     script.damage(1);
     script.damage(2);
@@ -458,7 +462,7 @@ async fn a_cut_while_addenda_are_written() {
     script.store.close().await;
     script.reopen().await;
     script.save_always();
-    // a reservation that stays open: the scan begins there, and meets again what addenda have
+    // The scan starts at this open reservation, and sees the records of the increments again.
     let open = script.store.begin(meta(20, LARGE)).await.expect("begins");
     script.put(&[(4, 1_000), (5, LARGE)]).await;
     script.delete(&[1, 2]).await;
@@ -637,7 +641,7 @@ async fn a_cut_while_a_cut_is_recovered() {
     tally.is_at_least(1_500);
 }
 
-/// Cuts the recovery of an image at every moment. What it shows once, it shows for ever.
+/// Cuts the power at every moment of an image's recovery. A state once seen must persist.
 async fn recover_and_cut(
     tally: &mut Tally,
     image: &SimDisk,
@@ -660,7 +664,7 @@ async fn recover_and_cut(
     }
 }
 
-/// What may be seen of a shard once a disk has shown it so.
+/// The states allowed for a shard once the store has shown its current one.
 fn settle(may: May, store: &Store, counter: u64) -> May {
     match store.core.entry(key(counter)) {
         Some(_) => May { be_absent: false, ..may },
@@ -668,8 +672,8 @@ fn settle(may: May, store: &Store, counter: u64) -> May {
     }
 }
 
-/// Every write of a script that has all structures is cut behind each of its bytes: superblock, segment header, record,
-/// tombstone, move, reservation, trailer, checkpoint, position and times of the scrub.
+/// Tears every write after each of its bytes, in a script with all structures: superblock, segment
+/// header, record, tombstone, move, reservation, trailer, checkpoint and both scrub files.
 #[tokio::test]
 async fn a_cut_behind_every_byte_of_every_structure() {
     let mut script = Script::on_a_new_disk().await;
@@ -699,8 +703,8 @@ async fn a_cut_behind_every_byte_of_every_structure() {
     tally.is_at_least(4_000);
 }
 
-/// The lengths to which the last write is worth cutting: a zero that is kept or not is the same. Of long contents only the
-/// first and the last bytes.
+/// The lengths at which to tear the last write. Zeros make no difference, and long contents are
+/// torn only near their ends.
 fn counts_of(moment: &Moment) -> Vec<usize> {
     let Some(bytes) = moment.last_write() else { return Vec::new() };
     let ends = |at: usize| at < 1_200 || at + 300 > bytes.len();

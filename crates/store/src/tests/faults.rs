@@ -1,7 +1,7 @@
-//! What the contract's table of faults says of one disk: a wrong byte is never served (C1, D5); after a failed write or sync
-//! nothing more is written, nothing is retried as success, and reads go on; what was acknowledged before is there
-//! afterwards. Lost and misdirected writes cannot be known when they happen: they are damage, or an absence that only an
-//! audit finds, of the shards whose bytes they were, and of no other.
+//! The guarantees of one disk under faults. A wrong byte is never served (C1, D5). After a failed
+//! write or sync, the disk is read-only, no retry reports success, and acknowledged shards survive.
+//! Lost and misdirected writes cannot be detected when they happen: they appear later as damage, or
+//! as an absence that only an audit finds, and affect only their own shards.
 
 use super::sim::{
     DIR, Known, assert_knows, copy_of, delete, new_disk, note_delete, note_put, segments, until,
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 const LARGE: usize = 70_000;
 const FAILS: Trouble = Trouble::Error(io::ErrorKind::Other);
-/// The contract's: after that, writes go on elsewhere.
+/// The guaranteed time until writes go elsewhere.
 const NOTICED_WITHIN: Duration = Duration::from_secs(1);
 
 fn config() -> StoreConfig {
@@ -40,7 +40,7 @@ fn config() -> StoreConfig {
     }
 }
 
-/// A simulated disk behind one that fails.
+/// A simulated disk behind a fault injector.
 fn faulty(sim: &SimDisk) -> FaultyDisk {
     FaultyDisk::new(Arc::new(sim.boot()))
 }
@@ -55,7 +55,7 @@ async fn open_with(disk: &FaultyDisk, config: StoreConfig) -> Result<Store, Stor
         .inspect(Store::coalesce_writes)
 }
 
-/// Puts, deletes, replaces nothing; `false`: something was refused.
+/// Writes and deletes shards, without replacing any. Returns `false` if a request was refused.
 async fn work(store: &Store, known: &mut BTreeMap<u64, Known>, rounds: u64) -> bool {
     for round in 0..rounds {
         let first = 10 * round;
@@ -100,7 +100,8 @@ async fn a_failed_sync_at_each_of_the_first_200_loses_nothing_and_is_never_retri
         let mut known = BTreeMap::new();
         if let Ok(store) = open(&disk).await {
             let is_done = work(&store, &mut known, 40).await;
-            // a sync of the helper fails beside what is asked, and is known when the helper has noted it
+            // A sync of the helper fails in the background, and shows only once the helper has
+            // recorded it.
             let clock = &store.core.host.clock;
             let asked = clock.now();
             while disk.asked(Operation::Sync) > nth && store.why_suspect().is_none() {
@@ -135,7 +136,7 @@ async fn a_failed_or_short_write_at_each_of_the_first_100_loses_nothing() {
         let mut known = BTreeMap::new();
         if let Ok(store) = open(&disk).await {
             if !work(&store, &mut known, 20).await {
-                // who is refused may hear of it before everybody else does
+                // The refused caller may see the error before the disk reports it.
                 let (clock, refused) = (&store.core.host.clock, store.core.host.clock.now());
                 while store.why_suspect().is_none() {
                     assert!(clock.now() - refused < NOTICED_WITHIN, "{when}: nobody knows why");
@@ -151,7 +152,7 @@ async fn a_failed_or_short_write_at_each_of_the_first_100_loses_nothing() {
     }
 }
 
-/// What is asked of an image on which a write was lost or went elsewhere: right bytes, damage, or nothing there.
+/// Checks an image with a lost or misdirected write: each shard is intact, damaged or absent.
 async fn harmed(store: &Store, known: &BTreeMap<u64, Known>, when: &str) -> usize {
     let mut harmed = 0;
     for (&counter, known) in known {
@@ -423,7 +424,7 @@ async fn a_page_that_cannot_be_read_costs_what_lies_there_and_no_disk() {
     }
 }
 
-/// Waits until the helper has done what it was told so far.
+/// Waits until the helper has finished its queued work.
 async fn await_helper(store: &Store) {
     let (done, all) = tokio::sync::oneshot::channel();
     let last = Chore::Other(Box::new(move || done.send(()).unwrap_or_default()));
@@ -446,7 +447,7 @@ async fn d4_what_cannot_be_read_after_a_cut_is_neither_cut_off_nor_punched() {
         disk.add(Fault { after, count: Some(2), ..fails });
         let store = open(&disk).await.expect("opens");
         assert!(!store.contains(key(1)) && disk.struck() == 2, "{page}");
-        // when this is answered the helper has its orders, and it keeps their order
+        // After this reply the helper has its work queued, and it runs that in order.
         put(&store, 2, 500).await.expect("puts");
         await_helper(&store).await;
         drop(store);
@@ -479,7 +480,7 @@ async fn d4_what_can_be_read_a_moment_later_is_there_after_a_cut() {
     }
 }
 
-/// A cable or controller that is being reset fails what is asked for first.
+/// A cable or controller that is being reset fails the first reads.
 #[tokio::test(start_paused = true)]
 async fn l1_a_superblock_that_cannot_be_read_for_a_moment_or_in_part_costs_no_disk() {
     let sim = new_disk();
@@ -597,7 +598,7 @@ async fn a_bad_read_is_listed_for_repair_and_kills_no_disk() {
     assert!(store.usage().writable);
 }
 
-/// The machine's clock, and beside it what a test lets pass.
+/// The real clock plus an offset that the test controls.
 #[derive(Default)]
 struct HurriedClock {
     real: RealClock,
@@ -618,7 +619,7 @@ impl Clock for HurriedClock {
     }
 }
 
-/// A disk with as many places as are too many, and a shard in each.
+/// A disk with a shard in each of enough regions to count as failing.
 struct ManyPlaces {
     disk: FaultyDisk,
     clock: Arc<HurriedClock>,
@@ -651,7 +652,7 @@ impl ManyPlaces {
         self.store.core.entry(key(counter)).expect("is there").segment.path.clone()
     }
 
-    /// Lets reads of these shards fail, each so long behind the one before.
+    /// Fails reads of these shards, at intervals of `apart`.
     async fn fail(&self, counters: impl Iterator<Item = u64>, apart: Duration) {
         for counter in counters {
             self.clock.passed_seconds.fetch_add(apart.as_secs(), Ordering::Relaxed);
@@ -663,7 +664,8 @@ impl ManyPlaces {
     }
 }
 
-/// L1: it was healed in place for ever, and each time its extents had one shard less than they were to have.
+/// L1: otherwise its shards would be repaired in place forever, and their extents would keep losing
+/// redundancy.
 #[tokio::test]
 async fn l1_a_disk_that_goes_on_failing_to_read_is_suspect_until_it_is_opened_anew() {
     let many = ManyPlaces::new().await;
@@ -675,7 +677,7 @@ async fn l1_a_disk_that_goes_on_failing_to_read_is_suspect_until_it_is_opened_an
     }
     let why = store.why_suspect().expect("there is a reason");
     assert!(store.fails_reads() && why.contains("/seg/l-"), "{why}");
-    // where its shards cannot go elsewhere it is still the best place for them
+    // The disk stays writable, because its shards may have nowhere else to go.
     assert!(store.usage().writable);
     assert_eq!(store.delete(key(0)).await, Ok(true));
     put(store, 100, 500).await.expect("puts");
@@ -719,7 +721,7 @@ async fn a_disk_that_is_removed_says_that_it_failed_and_never_that_a_shard_is_ab
         let read = store.read(key(counter), 0, length as u64).await;
         assert!(matches!(read, Err(StoreError::Io(_))), "{read:?}");
         assert!(store.contains(key(counter)), "it is not called absent");
-        // the same again is no success: nobody can read it
+        // An identical write must not succeed while the existing shard is unreadable.
         let again = put(&store, counter, length).await;
         assert!(matches!(again, Err(StoreError::Io(_) | StoreError::NotWritable)), "{again:?}");
     }
@@ -748,7 +750,7 @@ async fn a_disk_that_becomes_read_only_is_read_and_says_so_when_it_is_opened() {
     assert_eq!(open(&disk).await.expect_err("cannot be written"), StoreError::ReadOnly(DIR.into()));
 }
 
-/// Of many segments few are open: the others are opened when somebody reads them.
+/// Only a few of the segments are open. The others are opened on demand.
 #[tokio::test]
 async fn what_was_not_open_when_a_disk_became_read_only_is_read_too() {
     let sim = new_disk();
@@ -815,7 +817,7 @@ async fn a_disk_that_fails_beside_what_is_moved_takes_no_more_writes() {
     delete(&store, 0..61).await;
     until(&store, "it fails", |_| disk.struck() == 1).await;
     await_helper(&store).await;
-    // nothing else is moved: who puts hears of it
+    // Nothing else is moved, so the next write reports the error.
     assert!(matches!(put(&store, 100, 10).await, Err(StoreError::Io(_))));
     assert_takes_no_more(&store, "behind the moves").await;
     for counter in 61..64 {
@@ -835,7 +837,7 @@ async fn what_hangs_is_answered_when_the_disk_answers_again() {
     while disk.hanging() == 0 {
         store.core.host.clock.sleep(Duration::from_millis(1)).await;
     }
-    // what has to do with neither goes on, and what is not durable is not seen
+    // Unrelated requests continue, and shards that are not durable stay invisible.
     super::assert_reads(&store, 1, 500).await;
     super::assert_reads(&store, 3, LARGE).await;
     assert!(!store.contains(key(2)));
@@ -845,8 +847,8 @@ async fn what_hangs_is_answered_when_the_disk_answers_again() {
     super::assert_reads(&store, 2, 500).await;
 }
 
-/// L1: all disks behind one controller may hang at once, and a busy one has all its visitors before anybody knows. Eight of them had
-/// every thread of a node; here there are two.
+/// L1: all disks behind one controller may hang at once, each with its full number of requests.
+/// They must not exhaust the shared threads, of which there are two here.
 #[test]
 fn l1_disks_that_hang_take_no_thread_from_the_others() {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -881,8 +883,8 @@ fn l1_disks_that_hang_take_no_thread_from_the_others() {
     });
 }
 
-/// L1: the checkpoint of ten million shards is a gigabyte. Once a minute the superblock is written, and who waited for so long made the
-/// disk look as if it did not answer: it took no writes until the checkpoint was there.
+/// L1: a checkpoint of ten million shards is a gigabyte. If the superblock write of each minute
+/// waited for it, the disk would look hung and refuse writes.
 #[tokio::test]
 async fn l1_who_writes_the_superblock_does_not_wait_for_a_checkpoint() {
     let disk = faulty(&new_disk());

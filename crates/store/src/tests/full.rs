@@ -1,6 +1,6 @@
-//! A full disk, on virtual time: it says that it is full only when what lives there fills it, and then at once. Until then
-//! who puts waits while compaction makes room. There is always room for deletions, for moves and for the index, whatever
-//! cuts come (L1).
+//! A full disk, in virtual time. It reports `Full` only when live data fills it, and then at once;
+//! until then writes wait for compaction. Deletions, moves and the index always have space, even
+//! after power losses (L1).
 
 use super::sim::*;
 use super::{assert_reads, content, futures_join, key, meta};
@@ -19,11 +19,11 @@ use std::time::Duration;
 
 const CAPACITY: u64 = 32 << 20;
 const RESERVE: u64 = 4 * SEGMENT;
-/// Of small shards.
+/// The size of a small segment.
 const SEGMENT: u64 = 256 * 1024;
-/// The most that may live on a disk which is not full.
+/// The highest share of live data at which the disk must not be full.
 const LIVING_PERCENT: u64 = 70;
-/// Numbers that shards have; about a third of them is there at a time.
+/// The range of shard numbers. About a third of them exist at a time.
 const NUMBERS: u64 = 20_000;
 /// Put at the same time.
 const WAVE: usize = 16;
@@ -34,9 +34,9 @@ struct World {
     store: Store,
     reserve_bytes: u64,
     random: SeededRandom,
-    /// With which all shards begin.
+    /// The content of which every shard is a prefix.
     content: Bytes,
-    /// How long each is that is there.
+    /// The length of each live shard.
     living: BTreeMap<u64, usize>,
 }
 
@@ -65,7 +65,7 @@ impl World {
         self.living.values().map(|&length| length as u64).sum()
     }
 
-    /// Puts shards at the same time; whether all of them found room.
+    /// Writes shards concurrently, and returns whether all of them fit.
     async fn put(&mut self, shards: BTreeMap<u64, usize>) -> bool {
         let (store, content) = (&self.store, &self.content);
         let puts = shards.iter().map(|(&counter, &length)| {
@@ -87,7 +87,7 @@ impl World {
         have_room
     }
 
-    /// One that is there, any as likely as any other, and how long it is: it is not any more.
+    /// Removes a random shard from the model, and returns its number and length.
     fn take(&mut self) -> (u64, usize) {
         let last = self.living.last_key_value().map_or(0, |(&last, _)| last);
         let from = self.random.next_u64() % (last + 1);
@@ -98,7 +98,7 @@ impl World {
         taken
     }
 
-    /// One that is there: nine of ten times one of the youngest tenth, as where most is temporary.
+    /// Takes a shard, nine times in ten from the youngest tenth, as with mostly temporary data.
     fn take_young(&mut self) -> u64 {
         let part = if self.random.next_u64().is_multiple_of(10) { 1 } else { 10 };
         let place = self.random.next_u64() % (self.living.len() as u64 / part);
@@ -108,7 +108,7 @@ impl World {
         taken
     }
 
-    /// New shards come, some in the place of others; and others go, so that never more live than may.
+    /// Adds and replaces shards, and deletes others to keep the live data within its limit.
     async fn replace_some(&mut self) {
         let mut coming = BTreeMap::new();
         while coming.len() < WAVE {
@@ -129,7 +129,7 @@ impl World {
         assert!(have_room, "{} bytes live in {:?}", self.living_bytes(), self.store.space());
     }
 
-    /// Puts shards until one is refused; how long that took to be said.
+    /// Writes shards until one is refused, and returns how long the refusal took.
     async fn fill(&mut self) -> Duration {
         self.fill_with(3_000).await
     }
@@ -145,7 +145,8 @@ impl World {
         panic!("it is never full: {:?}", self.store.space());
     }
 
-    /// Fills it, and lets some die: there is room as soon as this reader has left.
+    /// Fills the disk and deletes some shards, whose space is freed when the returned guard is
+    /// dropped.
     async fn fill_for_a_reader(&mut self) -> Reading {
         self.fill().await;
         let reading = Reading::enter(&self.store.core);
@@ -154,14 +155,14 @@ impl World {
         reading
     }
 
-    /// One or some that are there, any as likely as any other.
+    /// Deletes up to `most` random shards.
     async fn delete_some(&mut self, most: u64) -> Result<(), StoreError> {
         let count = 1 + self.random.next_u64() % most.min(self.living.len() as u64);
         let going: Vec<ShardKey> = (0..count).map(|_| key(self.take().0)).collect();
         self.store.delete_many(&going).await.into_iter().try_for_each(|deleted| deleted.map(drop))
     }
 
-    /// The power goes, and comes back.
+    /// Cuts the power and reopens the disk.
     async fn cut(&mut self, style: CutStyle) {
         self.machine.cut_power(&self.life, style).await;
         let (host, life) = self.machine.boot();
@@ -256,17 +257,17 @@ async fn l1_a_disk_full_of_what_lives_says_so_at_once_saves_its_index_and_can_be
     assert!(world.living_bytes() > CAPACITY / 2, "{}", world.living_bytes());
 }
 
-/// A disk is filled, and most of it is deleted again, somehow.
+/// A scenario that fills a disk and deletes most of it.
 #[derive(Debug, Clone, Copy)]
 struct Emptying {
     seed: u64,
     capacity: u64,
-    /// Of the reserve.
+    /// The size of the reserve, in segments.
     segments: u64,
     shard_bytes: usize,
     /// Deleted at a time, at most.
     at_once: u64,
-    /// After so many of these times the power goes, perhaps.
+    /// The number of deletion rounds after which the power is cut, if any.
     cut_after: Option<usize>,
 }
 

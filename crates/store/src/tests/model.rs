@@ -1,5 +1,5 @@
-//! A disk is a map: random puts, deletions, reads, scrubs, races, shortness of room, restarts and power cuts, while room
-//! is given back and segments are compacted all the time, against a map that does the same (C1, C6, D5, D9).
+//! Compares the store with a map under random writes, deletions, reads, scrubs, races, space
+//! shortages, restarts and power losses, with reclamation and compaction running (C1, C6, D5, D9).
 
 use super::sim::*;
 use super::{content, key, meta};
@@ -15,35 +15,35 @@ use std::sync::atomic::Ordering;
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// These, of this length.
+    /// Writes shards of one length.
     Put {
         first: u64,
         count: u64,
         length: usize,
     },
-    /// Every so manieth of these.
+    /// Deletes shards at a fixed stride.
     Delete {
         first: u64,
         count: u64,
         every: usize,
     },
-    /// These are put, with this length, and deleted at the same time.
+    /// Writes and deletes the same shards concurrently.
     Race {
         first: u64,
         count: u64,
         length: usize,
     },
-    /// A writer begins a large shard and stays as it is until the next one, or the next life.
+    /// Starts a large shard and leaves it open until the next `Begin` or restart.
     Begin,
     Read(u64),
     Scrub(u64),
     /// Large shards are moved out of sparse segments.
     Compact(u64),
-    /// From now on so much is free; `None`: plenty.
+    /// Limits the free space. `None` removes the limit.
     Squeeze(Option<u64>),
     Close,
     Cut(CutStyle),
-    /// A cut, and the checkpoint is damaged too.
+    /// A power loss that also damages the checkpoint.
     CutAndScan(CutStyle),
 }
 

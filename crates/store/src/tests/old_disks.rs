@@ -1,7 +1,7 @@
-//! Disks as the first release leaves them: each later one opens them, and finds the same shards.
+//! Disk images of the first release, in which every later release must find the same shards.
 //!
-//! Their bytes were put together from the tables of `docs/formats/store.md`, not by this code. They never change: a new format
-//! gets disks of its own beside these.
+//! Their bytes were assembled from the tables in `docs/formats/store.md`, not by this code. They
+//! never change: a new format gets additional images.
 
 use super::sim::*;
 use super::{assert_reads, content, meta};
@@ -9,10 +9,10 @@ use crate::{ShardMeta, Store};
 use ashlar_host::{CutStyle, Disk, File, OpenMode, SimDisk};
 use std::path::Path;
 
-/// `disk NAME`, then `file PATH LENGTH`, then what is in the file, each behind its place: bytes, or `shard NUMBER LENGTH`, the
-/// first bytes of the content of a shard. All else is zero.
+/// Lines `disk NAME` and `file PATH LENGTH`, each file followed by its content at given offsets:
+/// literal bytes, or `shard NUMBER LENGTH` for the first bytes of a shard. All else is zero.
 const DISKS: &str = include_str!("old_disks.txt");
-/// What there is on each of them, and how long it is.
+/// The number and length of the shards on each image.
 const SHARDS: [(u64, usize); 4] = [(2, 3000), (3, 70_000), (5, 0), (6, 500)];
 
 fn disk(name: &str) -> SimDisk {
@@ -68,7 +68,7 @@ async fn d9_every_release_finds_the_shards_on_disks_of_format_1() {
         let wanted = (is_clean, u64::from(!is_clean), 0);
         assert_eq!((found.clean, found.torn, found.damaged), wanted, "{name}");
         assert_shards(&store, name).await;
-        // it is used on
+        // The disk is still writable.
         put(&store, 9, 10).await.unwrap();
         delete(&store, [9]).await;
         store.close().await;

@@ -1,5 +1,5 @@
-//! Power cuts: whatever the disk forgets or tears of what was not synced, each acknowledged shard is there and right,
-//! each acknowledged deletion stays, and nothing is served that was never written (C1, C6, D9).
+//! Whatever unsynced data a power loss drops or tears, acknowledged writes and deletions survive,
+//! and nothing unwritten is served (C1, C6, D9).
 
 use super::{content, key, meta};
 use crate::{Owner, Store, StoreConfig, StoreError};
@@ -69,7 +69,7 @@ async fn assert_knows(store: &Store, known: &BTreeMap<u64, Known>) {
     }
 }
 
-/// Writes, deletes, and is cut in the middle of more writes; several times on one disk.
+/// Writes and deletes, then cuts the power during further writes, several times on one disk.
 async fn live_through_cuts(style: impl Fn(u64) -> CutStyle) {
     let disk = SimDisk::new();
     ashlar_host::Disk::create_dir_all(&disk, Path::new(DIR)).unwrap();

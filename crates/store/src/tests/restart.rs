@@ -1,5 +1,5 @@
-//! What a start reads, so that it is short however much lies on the disk: a checkpoint, what was added to it, and the ends
-//! of the segments that were being filled (D9).
+//! Startup reads only a checkpoint, its increments and the tails of the active segments, so its
+//! duration does not depend on the amount of data (D9).
 
 use super::sim::*;
 use super::{assert_reads, key};
@@ -30,7 +30,8 @@ async fn assert_has(store: &Store, first: u64) {
     }
 }
 
-/// Gives all segments but the newest of each class a header of another disk: whoever reads one passes its segment over.
+/// Gives all segments except the newest of each class another disk's header, so that a segment is
+/// skipped if its header is read.
 fn spoil_headers(disk: &SimDisk) {
     let other =
         SegmentHeader { class: Class::Small, disk: DiskId(9), generation: 1, bytes: 1 }.encode();
@@ -167,7 +168,7 @@ async fn c6_what_is_torn_stays_away_also_where_a_full_disk_moves_the_tombstone_o
     disk.set_capacity(None);
     store.core.wake();
     until(&store, "the tombstone is moved again", |_| !has(&store, moves)).await;
-    // the second one says that all before it was durable
+    // The second record proves that all before it are durable.
     put(&store, 300, SMALL).await.unwrap();
     put(&store, 301, SMALL).await.unwrap();
     disk.cut(CutStyle::KeepAll);
@@ -188,7 +189,7 @@ async fn what_a_failed_sync_left_in_memory_is_no_shard_when_a_process_begins_ane
         disk.fail_sync_after(0);
         put(&store, 2, length).await.unwrap_err();
         store.close().await;
-        // another process, and the power stays on
+        // A process restart without a power loss.
         disk.forget_failed_syncs();
         let store = open(&disk).await;
         put(&store, 2, length).await.unwrap();
@@ -237,7 +238,7 @@ async fn nothing_is_added_behind_a_gap() {
     })
     .await;
     assert_eq!(idx(&disk).len(), 3);
-    // no room for an addendum, and then room again
+    // No space for an increment, and then space again.
     disk.set_capacity(Some(used(&disk) + 100));
     put(&store, 2, 10).await.unwrap();
     until(&store, "the next one is not", |_| next().is_none()).await;

@@ -1,5 +1,5 @@
-//! The scrub finds what is damaged, wherever that is, at the pace of its caller; it goes on where it was after a restart,
-//! and what it found stays listed until it is replaced or deleted (D5).
+//! The scrub finds damage in any part of a record, at its caller's pace, and resumes after a
+//! restart. A finding stays listed until the shard is replaced or deleted (D5).
 
 use super::sim::*;
 use super::{assert_reads, content, key, meta};
@@ -14,7 +14,7 @@ use std::time::Duration;
 const LARGE: usize = 700_000;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// The machine's clock, with a calendar that shows what it is told to.
+/// The real clock, with a wall time that the test sets.
 #[derive(Default)]
 struct Calendar {
     real: RealClock,
@@ -46,7 +46,7 @@ async fn open_by(disk: &SimDisk, calendar: &Arc<Calendar>) -> Store {
     open_on(&host.with_disk(Arc::new(disk.boot())), 0).await
 }
 
-/// The machine's clock, and with each look at it so much more has passed: as where a disk has much to do.
+/// The real clock, which jumps ahead on each reading to simulate a busy disk.
 #[derive(Default)]
 struct BusyClock {
     real: RealClock,
@@ -70,7 +70,7 @@ impl Clock for BusyClock {
     }
 }
 
-/// Steps of a pass until it ends, and all that they found.
+/// Runs a pass to its end, and collects its findings.
 async fn scrub(store: &Store, budget_bytes: u64) -> (u64, Vec<(ShardKey, Damage)>) {
     let (mut steps, mut found) = (0, Vec::new());
     loop {
@@ -84,7 +84,7 @@ async fn scrub(store: &Store, budget_bytes: u64) -> (u64, Vec<(ShardKey, Damage)
     }
 }
 
-/// Turns a byte of a shard, `at` bytes behind its header.
+/// Corrupts the byte at offset `at` from a shard's header.
 fn rot(disk: &SimDisk, store: &Store, counter: u64, at: u64) {
     let entry = store.core.entry(key(counter)).unwrap();
     disk.flip(&entry.segment.path, entry.offset + at).unwrap();
@@ -113,7 +113,7 @@ async fn every_byte_that_can_rot_is_found() {
         (key(4), Damage::Content),
         (key(5), Damage::Header),
         (key(6), Damage::Trailer),
-        // a wrong CRC says of no byte that it is right
+        // With a wrong CRC, the content cannot be trusted.
         (key(7), Damage::Content),
     ];
     assert_eq!(scrub(&store, 100_000).await.1, expected);
@@ -125,7 +125,7 @@ async fn every_byte_that_can_rot_is_found() {
         let read = store.read(key(counter), last, 1).await;
         assert_eq!(read.is_err(), counter != 7, "the block that is damaged, and no other");
     }
-    // what is damaged can be put again, and then is not: also what can still be read
+    // Writing a damaged shard again repairs it, even if it was still readable.
     for counter in [1, 2] {
         put(&store, counter, 5_000).await.unwrap();
     }
@@ -273,8 +273,8 @@ async fn what_was_found_is_known_after_a_power_cut() {
     assert_eq!(store.damaged_shards(), expected);
 }
 
-/// L1: a disk that has died lists all that it has within hours, and each node asks twice a second how many these are. Whoever
-/// looked at each of them held up the pings of the whole node.
+/// L1: a dead disk lists all its shards within hours, and every node requests their number twice a
+/// second. Counting them would delay all pings.
 #[tokio::test]
 async fn l1_how_many_shards_are_damaged_is_known_without_a_look_at_each() {
     let disk = new_disk();
@@ -292,8 +292,8 @@ async fn l1_how_many_shards_are_damaged_is_known_without_a_look_at_each() {
     assert_eq!(open(&disk).await.scrub_progress().damaged, 2);
 }
 
-/// L1: hundreds of small shards in one visit took a busy hard disk longer than ten seconds. It counted as one that does not answer,
-/// took no writes meanwhile, and after a minute of that the cluster would have emptied it.
+/// L1: reading hundreds of small shards in one operation can take a busy hard disk over ten
+/// seconds. It would count as hung, refuse writes, and be drained after a minute.
 #[tokio::test]
 async fn l1_a_busy_disk_that_is_verified_is_none_that_does_not_answer() {
     let (disk, clock) = (new_disk(), Arc::new(BusyClock::default()));

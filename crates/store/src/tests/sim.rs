@@ -1,4 +1,5 @@
-//! A store on a simulated disk, what is known of its shards, and waiting for its figures.
+//! Test helpers: a store on a simulated disk, the expected state of its shards, and waits on its
+//! statistics.
 
 use super::{content, key};
 use crate::{Owner, ShardKey, Space, Store, StoreConfig, StoreError};
@@ -25,7 +26,7 @@ pub(super) async fn open(disk: &SimDisk) -> Store {
 
 pub(super) async fn open_with(disk: &SimDisk, reserve_bytes: u64) -> Store {
     let store = open_on(&Host::real().with_disk(Arc::new(disk.boot())), reserve_bytes).await;
-    // addenda come as often here as segments do
+    // About one incremental checkpoint per segment.
     store.core.scan_bytes_max.store(200_000, Ordering::Relaxed);
     store
 }
@@ -75,7 +76,7 @@ pub(super) async fn until(store: &Store, what: &str, wanted: impl Fn(&Space) -> 
     panic!("{what}: {:?}", store.space());
 }
 
-/// What is said while somebody else has the index and the segments. `None`: it waits for these.
+/// Runs a query while the index and the segments are locked. Returns `None` if it blocks on them.
 pub(super) async fn without_a_look<T: Send + 'static>(
     store: &Store,
     ask: impl FnOnce(&Store) -> T + Send + 'static,
@@ -99,7 +100,7 @@ pub(super) async fn without_a_look<T: Send + 'static>(
     answer.ok()
 }
 
-/// Another disk with the same files: what a process that dies now leaves.
+/// Another disk with the same files, as a process crash would leave them.
 pub(super) fn copy_of(disk: &SimDisk) -> SimDisk {
     let copy = new_disk();
     let (from, to): (&dyn Disk, &dyn Disk) = (disk, &copy);
@@ -125,7 +126,7 @@ pub(super) fn segments(disk: &SimDisk, class: &str) -> Vec<PathBuf> {
     disk.list(&Path::new(DIR).join("seg")).unwrap().into_iter().filter(is_class).collect()
 }
 
-/// Checkpoints and their addenda.
+/// The files of checkpoints and their increments.
 pub(super) fn idx(disk: &SimDisk) -> Vec<PathBuf> {
     disk.list(&Path::new(DIR).join("idx")).unwrap()
 }
@@ -174,7 +175,7 @@ pub(super) async fn assert_knows(store: &Store, known: &BTreeMap<u64, Known>, wh
     }
 }
 
-/// Puts, or deletes, and notes what is known then. `false`: the power went.
+/// Writes or deletes a shard, and records the expected state. Returns `false` after a power loss.
 pub(super) async fn note_put(
     store: &Store,
     known: &mut BTreeMap<u64, Known>,
@@ -207,7 +208,7 @@ pub(super) async fn note_delete(
     is_done
 }
 
-/// Waits until all that can be given back is; `false`: the power went.
+/// Waits until all reclaimable space is freed. Returns `false` after a power loss.
 pub(super) async fn wait_for_room(store: &Store) -> bool {
     for counter in 1_000.. {
         let space = store.space();

@@ -1,6 +1,6 @@
-//! Room comes back: of deleted shards, of writers that gave up, of segments in which nothing lives; not before the
-//! tombstone is durable and the last reader has left; and a cut at any step loses nothing and brings nothing back
-//! (C1, C6, D9).
+//! The space of deleted shards, abandoned writes and empty segments is freed, but only after the
+//! tombstone is durable and the last reader has finished. A power loss at any step neither loses
+//! nor revives a shard (C1, C6, D9).
 
 use super::sim::*;
 use super::{assert_reads, content, key, meta};
@@ -53,7 +53,7 @@ async fn room_is_given_back_when_the_last_reader_has_left_and_not_before() {
     let entry = store.core.entry(key(1)).unwrap();
     delete(&store, [1]).await;
     assert_eq!(store.read(key(1), 0, 1).await, Err(StoreError::NotFound));
-    // the committer has had its chance when it has answered again
+    // After another reply, the committer has had a chance to reclaim.
     put(&store, 2, 10).await.unwrap();
     put(&store, 3, 10).await.unwrap();
     let space = store.space();
@@ -140,7 +140,7 @@ async fn a_disk_without_a_free_byte_opens_after_a_cut() {
     let store = open(&disk).await;
     assert!(store.recovered().records > 20 && store.list(None, 30).len() == 21);
     assert_reads(&store, 20, filling).await;
-    // what was deleted without room for a tombstone is surely not
+    // A deletion without space for its tombstone definitely has no effect.
     assert_eq!(store.delete(key(20)).await, Err(StoreError::Full));
     assert_reads(&store, 20, filling).await;
     disk.set_capacity(None);
@@ -149,7 +149,7 @@ async fn a_disk_without_a_free_byte_opens_after_a_cut() {
 
 const RESERVE: u64 = 1 << 20;
 
-/// The power goes when of the six shards of a segment all but the first are punched.
+/// Cuts the power after all but the first of a segment's six shards are punched.
 async fn cut_behind_holes() -> SimDisk {
     let disk = new_disk();
     let store = open(&disk).await;
@@ -226,7 +226,7 @@ async fn nobody_waits_for_a_prefill_that_has_not_begun() {
     let written = store.core.host.clock.timeout(Duration::from_secs(20), puts).await;
     drop(end);
     assert!(written.is_ok());
-    // what had waited for its turn writes over nothing
+    // The delayed prefill overwrites nothing.
     store.close().await;
     let store = open(&disk).await;
     for counter in 0..150 {
@@ -240,14 +240,14 @@ async fn who_still_waits_for_room_when_a_disk_closes_gets_none() {
     let store = open(&disk).await;
     put(&store, 1, LARGE).await.unwrap();
     store.close().await;
-    // the next open would give the same room to somebody else
+    // The next open would allocate the same space again.
     assert!(store.core.try_reserve(meta(2, LARGE)).is_none());
     let late =
         store.core.reserve(Kind::Shard, meta(2, LARGE), crate::engine::large::HeaderWrite::Now);
     assert_eq!(late.err(), Some(StoreError::Closed));
 }
 
-/// Deletes large shards, and the room comes back; `false` where the power went before the end.
+/// Deletes large shards and waits for their space. Returns `false` after a power loss.
 async fn delete_large(store: &Store, known: &mut BTreeMap<u64, Known>) -> bool {
     for counter in 0..8 {
         if !note_put(store, known, counter, LARGE).await {

@@ -1,5 +1,5 @@
-//! What moving shards out of sparse large segments promises: the files go, each shard stays what it was, for readers and
-//! through cuts, and what was deleted, replaced or damaged meanwhile is left alone (C1, C6, D5, D9).
+//! Compaction removes sparse large segments. Moved shards stay intact under reads and power losses,
+//! and shards that were deleted, replaced or damaged meanwhile are not moved (C1, C6, D5, D9).
 
 use super::sim::*;
 use super::{all_frames, assert_reads, content, key, meta};
@@ -8,7 +8,7 @@ use crate::format::large_span;
 use crate::{Damage, Store, StoreError};
 use ashlar_host::{CutStyle, SimDisk};
 
-/// Six find room in a segment; of the first two segments one lives in each.
+/// A store with six shards per segment, and one live shard in each of the first two.
 pub(super) async fn sparse(disk: &SimDisk) -> Store {
     let store = open(disk).await;
     for counter in 0..14 {
@@ -16,7 +16,7 @@ pub(super) async fn sparse(disk: &SimDisk) -> Store {
     }
     assert_eq!(store.space().large_segments, 3);
     delete(&store, (0..12).filter(|counter| counter % 6 != 2)).await;
-    // not only on their way to the helper: a cut would come before some of them, or behind all
+    // Wait until the holes are punched, so that a power loss cannot precede some of them.
     let holes = 10 * large_span(LARGE as u64);
     until(&store, "they are punched", |space| space.reclaimed_bytes == holes).await;
     store
@@ -75,7 +75,7 @@ async fn l1_a_segment_that_ends_in_a_hole_is_as_sparse_after_a_scan() {
 async fn what_was_moved_behind_an_open_write_is_there_after_a_scan() {
     let disk = new_disk();
     let store = sparse(&disk).await;
-    // a scan begins here, and meets what the checkpoint shows behind it once more
+    // The scan starts here, and sees the later records of the checkpoint again.
     let writing = store.begin(meta(50, LARGE)).await.unwrap();
     assert!(store.compact_step(u64::MAX).await > 0);
     store.close().await;
