@@ -1,7 +1,7 @@
 //! A checkpoint records the index, the dead records and the end of every segment at one moment, so
 //! that recovery scans only later writes. The superblock references the current checkpoint.
 
-pub(crate) mod addenda;
+pub(crate) mod increments;
 pub(crate) mod recovery;
 
 use crate::engine::Core;
@@ -9,12 +9,12 @@ use crate::engine::indexing::flush::Flushed;
 use crate::engine::progress::Chain;
 use crate::format::{CHECKPOINT_DIR, Class, ENTRY_BYTES, get, get_u32, get_u64, put};
 use crate::index::manifest::Manifest;
+use crate::segment::dead_records::{DeadCopy, DeadRecords, Tombstone};
 use crate::segment::entry::Row;
-use crate::segment::graves::{DeadCopy, Graves, Tombstone};
 use crate::{ShardKey, ShardMeta, StoreError};
-use addenda::Capture;
 use ashlar_host::Disk;
 use ashlar_types::{BucketId, DiskId, Epoch, ExtentId, PgId, Profile, Slot};
+use increments::Capture;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
@@ -59,16 +59,16 @@ impl Checkpoint {
     pub(crate) fn outline(
         sequence: u64,
         segments: BTreeMap<u64, Covered>,
-        graves: &Graves,
+        dead_records: &DeadRecords,
     ) -> Self {
-        let copies = graves.copies().copied().collect();
+        let copies = dead_records.copies().copied().collect();
         Self {
             sequence,
             segments,
             rows: Vec::new(),
             manifest: None,
             copies,
-            tombstones: graves.tombstones().collect(),
+            tombstones: dead_records.tombstones().collect(),
         }
     }
 }
@@ -222,9 +222,9 @@ fn path(dir: &Path, number: u64) -> PathBuf {
 
 /// Writes a checkpoint durably, points the superblock at it, then removes the previous one. Blocks.
 pub(crate) fn store(core: &Core, capture: Capture, clean: bool) -> Result<(), StoreError> {
-    let Capture { sequence, segments, graves, index, totals, first } = capture;
-    let outline = Checkpoint::outline(sequence, segments, &graves);
-    drop(graves);
+    let Capture { sequence, segments, dead_records, index, totals, first } = capture;
+    let outline = Checkpoint::outline(sequence, segments, &dead_records);
+    drop(dead_records);
     let image = core.flush_index(&index, totals).map(|flushed| match flushed {
         Flushed::Table(table) => encode(core.disk, outline, table.rows()),
         Flushed::Runs(manifest) => {
@@ -239,7 +239,7 @@ pub(crate) fn store(core: &Core, capture: Capture, clean: bool) -> Result<(), St
     });
     *core.chain.lock() = chain;
     stored?;
-    if let Err(error) = addenda::store(core, &first) {
+    if let Err(error) = increments::store(core, &first) {
         // The checkpoint is durable and sufficient for recovery.
         tracing::warn!(%error, "cannot write an incremental checkpoint: recovery will take longer");
     }
@@ -281,9 +281,9 @@ pub(crate) fn remove_others(core: &Core) {
     let runs = core.run_paths();
     let superblock = core.superblock.lock();
     let dir = &core.config.dir;
-    let (own, addenda) = (path(dir, superblock.now().checkpoint), superblock.now().checkpoint);
+    let (own, increments) = (path(dir, superblock.now().checkpoint), superblock.now().checkpoint);
     for found in core.host.disk.list(&dir.join(CHECKPOINT_DIR)).unwrap_or_default() {
-        if found != own && !runs.contains(&found) && !addenda::is_of(&found, addenda) {
+        if found != own && !runs.contains(&found) && !increments::is_of(&found, increments) {
             drop(core.host.disk.remove_file(&found));
         }
     }
@@ -291,13 +291,13 @@ pub(crate) fn remove_others(core: &Core) {
 
 impl Core {
     /// Updates the estimated size of the next checkpoint.
-    pub(crate) fn measure_checkpoint(&self, graves: &Graves) {
+    pub(crate) fn measure_checkpoint(&self, dead_records: &DeadRecords) {
         let (index_bytes, merge_bytes) = self.index_space();
         self.merge_bytes.store(merge_bytes, Ordering::Relaxed);
         let segments = self.segments.lock().len();
         // A manifest lists the segments again.
         let segments = if merge_bytes > 0 { 2 * segments } else { segments };
-        let bytes = image_bytes(segments, 0, graves.records_max()) as u64 + index_bytes;
+        let bytes = image_bytes(segments, 0, dead_records.records_max()) as u64 + index_bytes;
         self.checkpoint_bytes.store(bytes, Ordering::Relaxed);
     }
 }
@@ -337,12 +337,12 @@ mod tests {
         };
         let copy = DeadCopy { generation: 7, key: key(2), offset: 8192, span: 128 };
         let tombstone = Tombstone { sequence: 11, generation: 12 };
-        let mut graves = Graves::default();
-        graves.add(copy);
-        graves.add_unshown(11, key(2));
-        graves.mark(key(2), tombstone);
+        let mut dead_records = DeadRecords::default();
+        dead_records.add(copy);
+        dead_records.add_uncheckpointed(11, key(2));
+        dead_records.mark(key(2), tombstone);
         let covered = BTreeMap::from([(7, Covered { scan_from: 4096, end: 16_384 })]);
-        let outline = Checkpoint::outline(13, covered.clone(), &graves);
+        let outline = Checkpoint::outline(13, covered.clone(), &dead_records);
         let bytes = encode(DiskId(3), outline, &[row]);
         let expected = Checkpoint {
             sequence: 13,

@@ -117,7 +117,7 @@ pub(crate) struct Core {
     pub(crate) checkpoint_bytes: AtomicU64,
     /// Notifies writers that were refused for lack of space: `true` to retry, `false` if no more
     /// space can be freed.
-    pub(crate) room: watch::Sender<bool>,
+    pub(crate) space_freed: watch::Sender<bool>,
     /// Limits the writers that wait for space.
     pub(crate) waiters: Semaphore,
     /// The size of the last small shard if it was refused for lack of space, otherwise 0.
@@ -140,7 +140,7 @@ pub(crate) struct Core {
     /// The last measurement of the file system, so that usage queries never wait for the disk.
     pub(crate) usage: Mutex<DiskUsage>,
     /// The free space in the active large segment.
-    pub(crate) reserved_room: AtomicU64,
+    pub(crate) preallocated_bytes: AtomicU64,
     pub(crate) figures: Mutex<Figures>,
     pub(crate) waker: OnceLock<mpsc::WeakSender<Message>>,
     /// The counter for sequences and generations.
@@ -231,7 +231,7 @@ impl Core {
     }
 
     /// The space available to small segments: free space plus recycled files. Blocks.
-    pub(crate) fn small_room(&self) -> Result<u64, StoreError> {
+    pub(crate) fn small_free_bytes(&self) -> Result<u64, StoreError> {
         Ok(self.disk_usage()?.free_bytes + self.recycled_bytes())
     }
 

@@ -3,8 +3,8 @@
 
 pub(crate) mod bulk;
 mod chunked;
+pub(crate) mod dead_records;
 pub(crate) mod entry;
-pub(crate) mod graves;
 
 use crate::StoreError;
 use crate::config::StoreConfig;
@@ -210,7 +210,7 @@ impl Segment {
     /// Truncates the unused tail of a closed small segment if it exceeds `least` bytes. Syncs,
     /// because the next checkpoint records the segment as full and the tail is never examined
     /// again.
-    pub(crate) fn give_rest_back(&self, least: u64) -> io::Result<()> {
+    pub(crate) fn truncate_tail(&self, least: u64) -> io::Result<()> {
         let end = self.taken().end;
         if self.file.len()? <= end + least {
             return Ok(());
@@ -220,7 +220,7 @@ impl Segment {
     }
 
     /// The space left for new records.
-    pub(crate) fn room(&self) -> u64 {
+    pub(crate) fn bytes_left(&self) -> u64 {
         self.header.bytes.saturating_sub(self.taken().end)
     }
 }

@@ -12,7 +12,7 @@ mod trim;
 pub(crate) mod write_behind;
 pub(crate) mod writer;
 
-use crate::checkpoint::addenda::scan_bytes_max;
+use crate::checkpoint::increments::scan_bytes_max;
 use crate::checkpoint::recovery::{self, BAD_PAGES_MAX};
 use crate::commit::committer::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committer, DELETE_KEYS_MAX};
 use crate::commit::reclaim::Reclaimer;
@@ -273,7 +273,8 @@ impl Store {
         config.fit_to_disk(usage.total_bytes);
         let probe = disk.open(&dir.join(SUPER_NAME), OpenMode::Read);
         let holes_free_space = probe.map_or(true, |file| file.holes_free_space());
-        let reserved_room = active.as_ref().map_or(0, |segment: &Arc<Segment>| segment.room());
+        let preallocated_bytes =
+            active.as_ref().map_or(0, |segment: &Arc<Segment>| segment.bytes_left());
         let (chores, waiting) = mpsc::channel(CHORES_MAX);
         let scrub = Scrub::load(disk, &config.dir, before.disk);
         let core = Arc::new(Core {
@@ -311,7 +312,7 @@ impl Store {
             reclaimed: Mutex::default(),
             checkpointed: AtomicU64::new(0),
             checkpoint_bytes: AtomicU64::new(0),
-            room: watch::Sender::default(),
+            space_freed: watch::Sender::default(),
             waiters: Semaphore::new(WAITERS_MAX),
             refused_bytes: AtomicU64::new(0),
             chain: Mutex::new(state.chain),
@@ -324,7 +325,7 @@ impl Store {
             reserve_turn: tokio::sync::Mutex::default(),
             sparse: Mutex::default(),
             usage: Mutex::new(usage),
-            reserved_room: AtomicU64::new(reserved_room),
+            preallocated_bytes: AtomicU64::new(preallocated_bytes),
             figures: Mutex::default(),
             waker: OnceLock::new(),
             numbers: AtomicU64::new(first + 1),
@@ -346,7 +347,7 @@ impl Store {
         }
         // Drop the findings for shards that were replaced or deleted since the list was saved.
         core.prune_damage();
-        let mut reclaimer = Reclaimer::new(state.graves, state.condemned);
+        let mut reclaimer = Reclaimer::new(state.dead_records, state.condemned);
         for segment in core.segments.lock().values() {
             reclaimer.look_at(segment.clone(), 0);
         }
@@ -366,7 +367,7 @@ impl Store {
         let host = core.host.clone();
         let mut committer = Committer::new(core.clone(), messages, small, reclaimer);
         if !core.recovered.clean {
-            core.renew_room()?;
+            core.reallocate_tail()?;
             core.end_small_segments()?;
             checkpoint::remove_others(&core);
         }
@@ -488,7 +489,7 @@ impl Store {
     /// The usage as last measured. Never waits for the disk.
     pub fn usage(&self) -> Usage {
         let facts = *self.core.usage.lock();
-        let reserved = self.core.reserved_room.load(Ordering::Relaxed);
+        let reserved = self.core.preallocated_bytes.load(Ordering::Relaxed);
         let index = self.core.index.read();
         let room = facts.free_bytes + self.core.recycled_bytes();
         let room = room.saturating_sub(self.core.kept_bytes());
@@ -575,8 +576,8 @@ impl Store {
         };
         let crc = crc::checksum(&bytes);
         let put = || Work::Put { meta, bytes: bytes.clone(), crc, replaces };
-        let stored = self.submit_where_room_is(put).await;
-        let refused_bytes = if stored == Err(StoreError::Full) { put().shard_room() } else { 0 };
+        let stored = self.submit_when_space_allows(put).await;
+        let refused_bytes = if stored == Err(StoreError::Full) { put().space_needed() } else { 0 };
         self.core.refused_bytes.store(refused_bytes, Ordering::Relaxed);
         stored.map(drop)
     }
@@ -618,7 +619,7 @@ impl Store {
             return Err(StoreError::NotWritable);
         }
         // If all frames are in use, refuse now rather than after part of the shard has arrived.
-        self.core.place_of_frame(BEGIN_PATIENCE).await.map(drop)
+        self.core.frame_permit(BEGIN_PATIENCE).await.map(drop)
     }
 
     /// Reserves space for a large shard. On a full disk, waits for compaction.
@@ -634,7 +635,7 @@ impl Store {
             Err(StoreError::Full) => {
                 // Add two small segments, for the rest of the active one and for the next moves.
                 let wanted = large_span(meta.length) + 2 * self.core.config.small_segment_bytes;
-                drop(self.submit_where_room_is(|| Work::Room(wanted)).await);
+                drop(self.submit_when_space_allows(|| Work::CheckSpace(wanted)).await);
                 self.reserve(meta, header).await
             }
             reserved => reserved,
@@ -796,28 +797,28 @@ impl Store {
 
     /// As [`Store::submit`], but on a full disk waits for compaction and retries. Fails with `Full`
     /// if no more space can be freed, too many writes are waiting, or the wait times out.
-    async fn submit_where_room_is(&self, work: impl Fn() -> Work) -> Answer {
+    async fn submit_when_space_allows(&self, work: impl Fn() -> Work) -> Answer {
         let until = self.core.host.clock.now() + ROOM_PATIENCE;
         let mut place = None;
         loop {
             // Subscribe first, so that no notification after the refusal is missed.
-            let news = self.core.room.subscribe();
+            let news = self.core.space_freed.subscribe();
             let answer = self.submit(work()).await;
             if answer != Err(StoreError::Full) {
                 return answer;
             }
             place = place.or_else(|| self.core.waiters.try_acquire().ok());
-            if place.is_none() || !self.hears_of_room(news, until).await {
+            if place.is_none() || !self.wait_for_space(news, until).await {
                 return answer;
             }
         }
     }
 
     /// Waits until `until` for the committer to report free space. Returns whether to retry.
-    async fn hears_of_room(&self, mut news: watch::Receiver<bool>, until: Monotonic) -> bool {
+    async fn wait_for_space(&self, mut news: watch::Receiver<bool>, until: Monotonic) -> bool {
         let host = &self.core.host;
-        let patience = until - host.clock.now();
-        if patience.is_zero() {
+        let max_wait = until - host.clock.now();
+        if max_wait.is_zero() {
             return false;
         }
         tokio::select! {
@@ -825,7 +826,7 @@ impl Store {
             told = news.changed() => told.is_ok() && *news.borrow(),
             // Shutdown waits for open requests, so end this one.
             () = host.shutdown.requested() => false,
-            () = host.clock.sleep(patience) => false,
+            () = host.clock.sleep(max_wait) => false,
         }
     }
 

@@ -13,7 +13,7 @@
 //! cache holds data that never reached the disk. It is synced after the scan, so that a retried
 //! write is never acknowledged on the strength of a record that a power loss could still remove.
 
-use super::addenda::{self, Addendum, Known};
+use super::increments::{self, Increment, Known};
 use crate::checkpoint::{self, Checkpoint, Covered};
 use crate::config::StoreConfig;
 use crate::device::buffer::FramePool;
@@ -26,8 +26,8 @@ use crate::format::{
 use crate::index::run::RunError;
 use crate::index::sums::Sums;
 use crate::index::{Index, Layers};
+use crate::segment::dead_records::{DeadRecords, Tombstone};
 use crate::segment::entry::{Condemned, Entry, Row};
-use crate::segment::graves::{Graves, Tombstone};
 use crate::segment::{self, SEGMENT_DIR, Segment};
 use crate::{ShardKey, StoreError};
 use ashlar_host::Disk;
@@ -48,7 +48,7 @@ pub(crate) struct State {
     pub(crate) index: Index,
     pub(crate) sums: Sums,
     pub(crate) segments: BTreeMap<u64, Arc<Segment>>,
-    pub(crate) graves: Graves,
+    pub(crate) dead_records: DeadRecords,
     /// Ranges that still have to be punched.
     pub(crate) condemned: Vec<Condemned>,
     /// The keys of incomplete records that were never acknowledged.
@@ -133,21 +133,21 @@ fn attempt(
     let checkpoint = (superblock.checkpoint > 0)
         .then(|| checkpoint::load(disk, &config.dir, superblock.checkpoint, superblock.disk))
         .flatten();
-    let addenda = checkpoint.as_ref().map_or_else(Vec::new, |checkpoint| {
-        addenda::load(disk, &config.dir, superblock, checkpoint.sequence)
+    let increments = checkpoint.as_ref().map_or_else(Vec::new, |checkpoint| {
+        increments::load(disk, &config.dir, superblock, checkpoint.sequence)
     });
-    let has_rows = addenda.iter().any(|addendum| !addendum.rows.is_empty());
+    let has_rows = increments.iter().any(|increment| !increment.rows.is_empty());
     let says_clean = superblock.clean && checkpoint.is_some();
     let chain = checkpoint.as_ref().map(|checkpoint| Chain {
         capture: 0,
         checkpoint: superblock.checkpoint,
         sequence: checkpoint.sequence,
-        next: 1 + addenda.len() as u64,
+        next: 1 + increments.len() as u64,
     });
     let mut checkpoint = checkpoint.unwrap_or_default();
     let mut acked = checkpoint.sequence;
     let mut known = BTreeMap::new();
-    if let Some(last) = addenda.last() {
+    if let Some(last) = increments.last() {
         acked = last.sequence;
         known.clone_from(&last.segments);
         checkpoint.segments =
@@ -164,8 +164,8 @@ fn attempt(
     let scanned_bytes = 0;
     let mut scan =
         Scan { pool, records, acked, highest, abandoned, blank, scanned_bytes, bad_pages_left };
-    for addendum in addenda {
-        scan.addendum(&segments, addendum);
+    for increment in increments {
+        scan.add_increment(&segments, increment);
     }
     for segment in segments.values() {
         match checkpoint.segments.get(&segment.header.generation) {
@@ -268,7 +268,7 @@ struct Builder<'a> {
     segments: &'a BTreeMap<u64, Arc<Segment>>,
     /// For an index on disk, only the shards that recovery may change.
     index: BTreeMap<ShardKey, Entry>,
-    graves: Graves,
+    dead_records: DeadRecords,
     condemned: Vec<Condemned>,
     /// The sequences of checkpoint entries whose segment is missing. A later record must move or
     /// delete each of them, or the shard is lost.
@@ -286,15 +286,15 @@ impl<'a> Builder<'a> {
             segments,
             // Built in bulk: inserting in key order would leave the tree's nodes half empty.
             index: checkpoint.rows.iter().filter_map(entry).collect(),
-            graves: Graves::default(),
+            dead_records: DeadRecords::default(),
             condemned: Vec::new(),
             lost: lost.map(|row| (row.meta.key, row.sequence)).collect(),
             damaged: BTreeSet::new(),
         };
         let here = checkpoint.copies.iter().filter(|copy| segments.contains_key(&copy.generation));
-        here.for_each(|copy| builder.graves.add(*copy));
+        here.for_each(|copy| builder.dead_records.add(*copy));
         for &(key, tombstone) in &checkpoint.tombstones {
-            builder.graves.mark(key, tombstone);
+            builder.dead_records.mark(key, tombstone);
         }
         builder
     }
@@ -304,25 +304,25 @@ impl<'a> Builder<'a> {
         let (key, sequence) = (entry.meta.key, entry.sequence);
         let known = self.index.get(&key).map(|known| known.sequence);
         let newest = known.max(self.lost.get(&key).copied());
-        let deleted = self.graves.tombstone(key).map(|tombstone| tombstone.sequence);
+        let deleted = self.dead_records.tombstone(key).map(|tombstone| tombstone.sequence);
         if kind == Kind::Tombstone {
             if newest < Some(sequence) {
                 self.lost.remove(&key);
                 self.damaged.remove(&key);
                 let before = self.index.remove(&key);
-                before.into_iter().for_each(|before| self.graves.add(before.dead_copy()));
+                before.into_iter().for_each(|before| self.dead_records.add(before.dead_copy()));
             }
             let generation = entry.segment.header.generation;
             // Keeps the tombstone until the next checkpoint is durable. On a full disk the shard
             // may be punched before that.
-            self.graves.add_unshown(sequence, key);
-            self.graves.mark(key, Tombstone { sequence, generation });
+            self.dead_records.add_uncheckpointed(sequence, key);
+            self.dead_records.mark(key, Tombstone { sequence, generation });
         } else if kind == Kind::Move && newest == Some(sequence) && deleted < newest {
             self.relocate(entry, is_whole);
         } else if newest.max(deleted) < Some(sequence) {
             self.show(entry, is_whole);
         } else {
-            self.graves.add(entry.dead_copy());
+            self.dead_records.add(entry.dead_copy());
         }
     }
 
@@ -333,10 +333,10 @@ impl<'a> Builder<'a> {
         match found.kind {
             Kind::Move => self.take(found),
             Kind::Tombstone => {
-                let known = self.graves.tombstone(key);
+                let known = self.dead_records.tombstone(key);
                 if known.is_some_and(|known| known.sequence == sequence) {
                     let generation = found.entry.segment.header.generation;
-                    self.graves.mark(key, Tombstone { sequence, generation });
+                    self.dead_records.mark(key, Tombstone { sequence, generation });
                 }
             }
             Kind::Shard | Kind::Pad => {}
@@ -356,7 +356,7 @@ impl<'a> Builder<'a> {
         if is_whole || !is_known {
             self.show(entry, is_whole);
         } else {
-            self.graves.add(entry.dead_copy());
+            self.dead_records.add(entry.dead_copy());
         }
     }
 
@@ -370,12 +370,12 @@ impl<'a> Builder<'a> {
         }
         self.condemned.extend(entry.unfilled(0));
         let before = self.index.insert(key, entry);
-        before.into_iter().for_each(|before| self.graves.add(before.dead_copy()));
+        before.into_iter().for_each(|before| self.dead_records.add(before.dead_copy()));
     }
 
     /// Queues dead large records for punching, and counts the live shards of each segment.
     fn finish(&mut self) {
-        for copy in self.graves.copies() {
+        for copy in self.dead_records.copies() {
             let segment = self.segments.get(&copy.generation).expect("a copy lies in a segment");
             if segment.header.class == Class::Large {
                 let (from, to, segment) = (copy.offset, copy.offset + copy.span, segment.clone());
@@ -419,7 +419,7 @@ fn build(
             found.torn += 1;
             torn.push(record.entry.meta.key);
             // Never acknowledged. Track it as dead, so that its tombstone is kept.
-            builder.graves.add(record.entry.dead_copy());
+            builder.dead_records.add(record.entry.dead_copy());
             continue;
         }
         builder.take(record);
@@ -438,7 +438,7 @@ fn build(
         (gap.from < to).then_some(Condemned { to, ..gap })
     }));
     builder.finish();
-    let Builder { index, graves, condemned, lost, damaged, .. } = builder;
+    let Builder { index, dead_records, condemned, lost, damaged, .. } = builder;
     found.damaged = (damaged.len() + lost.len()) as u64;
     if found.damaged > 0 || found.torn > 0 || abandoned > 0 {
         let Recovered { damaged, torn, .. } = found;
@@ -458,7 +458,19 @@ fn build(
         }
     };
     let chain = None;
-    State { index, sums, segments, graves, condemned, torn, acked, highest, damaged, found, chain }
+    State {
+        index,
+        sums,
+        segments,
+        dead_records,
+        condemned,
+        torn,
+        acked,
+        highest,
+        damaged,
+        found,
+        chain,
+    }
 }
 
 impl Found {
@@ -476,8 +488,8 @@ impl Scan<'_> {
 
     /// Adds the records of an increment without verifying them: they were durable when it was
     /// written. Records in removed segments are skipped.
-    fn addendum(&mut self, segments: &BTreeMap<u64, Arc<Segment>>, addendum: Addendum) {
-        for (kind, row) in addendum.rows {
+    fn add_increment(&mut self, segments: &BTreeMap<u64, Arc<Segment>>, increment: Increment) {
+        for (kind, row) in increment.rows {
             if let Some(segment) = segments.get(&row.generation) {
                 self.records.push(Found { kind, entry: row.entry(segment), is_whole: true });
             }

@@ -6,12 +6,12 @@
 //! There is no timer: the next batch accumulates while one syncs, so batches grow with load.
 //! Between batches the committer drives compaction, reclamation and checkpoints.
 
-use super::compaction::{Compactor, Room};
+use super::compaction::{Compactor, FreeSpace};
 use super::prefill::Prefill;
 use super::reclaim::{Reclaimer, is_needed};
 use super::small::SmallWriter;
 use super::whole::{self, WHOLE_FRAMES_MAX, WholeRecord};
-use crate::checkpoint::addenda::{self, Capture, Changes};
+use crate::checkpoint::increments::{self, Capture, Changes};
 use crate::device::activity::SYNC_BYTES;
 use crate::device::chores::Chore;
 use crate::device::visits::Visit;
@@ -51,7 +51,7 @@ pub(crate) enum Act {
     },
     Commit(Box<Filled>),
     /// A tombstone, with the attributes of the deleted shard except its length.
-    Bury(ShardMeta),
+    Tombstone(ShardMeta),
     /// A shard that compaction moves.
     Move {
         entry: Entry,
@@ -127,7 +127,7 @@ impl Act {
         match self {
             Self::Put { meta, .. } => small_span(meta.length),
             Self::Move { entry, .. } => small_span(entry.meta.length),
-            Self::Bury(_) | Self::Keep { .. } => small_span(0),
+            Self::Tombstone(_) | Self::Keep { .. } => small_span(0),
             Self::Commit(_) => 0,
         }
     }
@@ -137,7 +137,7 @@ impl Act {
         match self {
             Self::Put { bytes, .. } => bytes,
             Self::Move { bytes, .. } => bytes,
-            Self::Bury(_) | Self::Keep { .. } | Self::Commit(_) => &[],
+            Self::Tombstone(_) | Self::Keep { .. } | Self::Commit(_) => &[],
         }
     }
 
@@ -146,7 +146,7 @@ impl Act {
         match self {
             Self::Put { meta, crc, .. } => (Kind::Shard, *meta, *crc),
             Self::Commit(filled) => (filled.reservation.header.kind, filled.meta, filled.crc),
-            Self::Bury(meta) => (Kind::Tombstone, ShardMeta { length: 0, ..*meta }, 0),
+            Self::Tombstone(meta) => (Kind::Tombstone, ShardMeta { length: 0, ..*meta }, 0),
             Self::Move { entry, .. } => (Kind::Move, entry.meta, entry.crc),
             Self::Keep { key, .. } => (Kind::Tombstone, ShardMeta::unknown(*key), 0),
         }
@@ -159,7 +159,7 @@ impl Act {
 
     fn key(&self) -> ShardKey {
         match self {
-            Self::Put { meta, .. } | Self::Bury(meta) => meta.key,
+            Self::Put { meta, .. } | Self::Tombstone(meta) => meta.key,
             Self::Commit(filled) => filled.meta.key,
             Self::Move { entry, .. } => entry.meta.key,
             Self::Keep { key, .. } => *key,
@@ -172,7 +172,7 @@ impl Act {
             Self::Move { entry, .. } => Some(entry.sequence),
             Self::Keep { sequence, .. } => Some(*sequence),
             Self::Commit(filled) => filled.moves.as_ref().map(|entry| entry.sequence),
-            Self::Put { .. } | Self::Bury(_) => None,
+            Self::Put { .. } | Self::Tombstone(_) => None,
         }
     }
 }
@@ -195,7 +195,7 @@ impl Committer {
         let (small, moved) = (SmallWriter::new(active), SmallWriter::new(None));
         let compactor = Compactor::new();
         let changes = Changes::new(&core);
-        core.measure_checkpoint(&reclaimer.graves);
+        core.measure_checkpoint(&reclaimer.dead_records);
         Self {
             core,
             queue,
@@ -247,13 +247,13 @@ impl Committer {
                 item.before = self.core.find(item.act.key())?;
             }
         }
-        self.bury_torn(batch)
+        self.add_torn_tombstones(batch)
     }
 
     /// Adds a tombstone for each torn record whose key is neither indexed nor rewritten by this
     /// batch. A moved tombstone does not count as a rewrite, because it is older than the torn
     /// record.
-    fn bury_torn(&self, batch: &mut Batch) -> Result<(), StoreError> {
+    fn add_torn_tombstones(&self, batch: &mut Batch) -> Result<(), StoreError> {
         if self.torn.is_empty() {
             return Ok(());
         }
@@ -265,7 +265,7 @@ impl Committer {
                 absent.insert(key);
             }
         }
-        let acts = absent.into_iter().map(|key| Act::Bury(ShardMeta::unknown(key))).collect();
+        let acts = absent.into_iter().map(|key| Act::Tombstone(ShardMeta::unknown(key))).collect();
         batch.add(acts, &self.core);
         Ok(())
     }
@@ -280,7 +280,7 @@ impl Committer {
             if self.core.wants_checkpoint.load(Ordering::Relaxed) && self.core.is_writable() {
                 self.save_index_if_due();
             }
-            self.tell_refused();
+            self.notify_refused();
             let waited = self.take_waiting();
             if !waited.is_empty() {
                 self.commit(waited).await;
@@ -337,7 +337,8 @@ impl Committer {
     /// Collects queued jobs up to the batch limits. A key appears at most once in a batch.
     fn gather(&mut self, first: Job) -> (Vec<Job>, Option<oneshot::Sender<()>>) {
         let mut bytes = first.work.small_bytes();
-        let room = batch_room(bytes, self.small.room(), self.core.config.small_segment_bytes);
+        let room =
+            batch_bytes_max(bytes, self.small.bytes_left(), self.core.config.small_segment_bytes);
         let mut keys: BTreeSet<ShardKey> = first.work.keys().iter().copied().collect();
         let mut whole_frames = first.work.whole_frames();
         let mut batch = vec![first];
@@ -385,7 +386,7 @@ impl Committer {
             // The wake-up for the compaction that they wait for may have been lost to a full queue.
             self.compactor.resume();
         }
-        let batch = self.judge(jobs);
+        let batch = self.validate(jobs);
         if !batch.items.is_empty() {
             let bytes = batch.items.iter().map(|item| item.act.small_bytes()).sum();
             self.compactor.give_way(bytes);
@@ -409,7 +410,7 @@ impl Committer {
         let deletes = |job: &Job| matches!(job.work, Work::Delete(_));
         let bytes: u64 =
             jobs.iter().filter(|job| deletes(job)).map(|job| job.work.small_bytes()).sum();
-        if bytes == 0 || bytes <= self.room_of_deletions() {
+        if bytes == 0 || bytes <= self.deletion_budget() {
             return jobs;
         }
         let (held, others) = jobs.into_iter().partition(deletes);
@@ -419,13 +420,13 @@ impl Committer {
 
     /// The space available to tombstones. While compaction can still free space, its share is
     /// excluded: otherwise deletions could take the last page, and no space could ever be freed.
-    fn room_of_deletions(&self) -> u64 {
-        let may_come = self.reclaimer.is_running() || self.compactor.may_give_room(&self.core);
+    fn deletion_budget(&self) -> u64 {
+        let may_come = self.reclaimer.is_running() || self.compactor.may_free_space(&self.core);
         if !may_come || !self.core.is_writable() {
             return u64::MAX;
         }
-        let allocated = self.small.prefilled_room() + self.moved.prefilled_room();
-        let all = self.core.small_room().unwrap_or(u64::MAX).saturating_add(allocated);
+        let allocated = self.small.prefilled_bytes() + self.moved.prefilled_bytes();
+        let all = self.core.small_free_bytes().unwrap_or(u64::MAX).saturating_add(allocated);
         all.saturating_sub(self.compactor.claims(&self.core)) / PAGE * PAGE
     }
 
@@ -434,7 +435,7 @@ impl Committer {
         if self.waiting.is_empty() {
             return Vec::new();
         }
-        let room = self.room_of_deletions().min(BATCH_BYTES_MAX);
+        let room = self.deletion_budget().min(BATCH_BYTES_MAX);
         let (mut jobs, mut bytes, mut keys) = (Vec::new(), 0, BTreeSet::new());
         while let Some(job) = self.waiting.front() {
             bytes += job.work.small_bytes();
@@ -456,14 +457,14 @@ impl Committer {
             return;
         }
         let _visit = self.core.visits.enter(&self.core.host);
-        let free = self.core.small_room().unwrap_or_default();
+        let free = self.core.small_free_bytes().unwrap_or_default();
         let spare = self.spare_of(free).saturating_sub(self.refused.unwrap_or_default());
-        let (own, shared) = (self.moved.room(), self.small.room());
-        let allocated = [&self.moved, &self.small].map(SmallWriter::prefilled_room);
+        let (own, shared) = (self.moved.bytes_left(), self.small.bytes_left());
+        let allocated = [&self.moved, &self.small].map(SmallWriter::prefilled_bytes);
         let (spare, awaits_segment) = (spare + allocated[0], self.reclaimer.awaits_segment());
-        let room = Room { free, spare, own, shared, allocated, awaits_segment };
+        let room = FreeSpace { free, spare, own, shared, allocated, awaits_segment };
         let is_idle = is_idle || !self.waiting.is_empty();
-        let moves = self.compactor.step(&self.core, &self.reclaimer.graves, &room, is_idle);
+        let moves = self.compactor.step(&self.core, &self.reclaimer.dead_records, &room, is_idle);
         if moves.is_empty() {
             return;
         }
@@ -501,7 +502,7 @@ impl Committer {
             }
             Err(error) => {
                 // If the file system has less space than it reports, waiting does not help.
-                self.tell(error != StoreError::Full);
+                self.notify_waiting(error != StoreError::Full);
                 batch.give_up(&error);
                 self.compactor.give_up();
             }
@@ -511,13 +512,13 @@ impl Committer {
     }
 
     /// Replies at once to jobs that fail or change nothing, and assigns sequences to the others.
-    fn judge(&mut self, jobs: Vec<Job>) -> Batch {
-        let takes_room = jobs.iter().any(|job| job.work.shard_room() > 0);
-        let mut spare = if takes_room { self.spare() } else { 0 };
+    fn validate(&mut self, jobs: Vec<Job>) -> Batch {
+        let needs_space = jobs.iter().any(|job| job.work.space_needed() > 0);
+        let mut spare = if needs_space { self.spare() } else { 0 };
         let mut batch = Batch::default();
         for Job { work, reply, permit } in jobs {
-            let wanted = work.shard_room();
-            match self.judge_one(work, wanted > spare) {
+            let wanted = work.space_needed();
+            match self.validate_job(work, wanted > spare) {
                 Ok((acts, answer)) if !acts.is_empty() => {
                     spare = spare.saturating_sub(wanted);
                     batch.add(acts, &self.core);
@@ -542,39 +543,39 @@ impl Committer {
     }
 
     /// Notifies refused writers when one of them fits, or when no more space can be freed.
-    fn tell_refused(&mut self) {
+    fn notify_refused(&mut self) {
         let Some(wanted) = self.refused else { return };
         // On a read-only disk the retry reports the error.
         if !self.core.is_writable() || self.spare() >= wanted {
-            self.tell(true);
-        } else if !self.reclaimer.is_busy() && !self.compactor.may_give_room(&self.core) {
-            self.tell(false);
+            self.notify_waiting(true);
+        } else if !self.reclaimer.is_busy() && !self.compactor.may_free_space(&self.core) {
+            self.notify_waiting(false);
         }
     }
 
-    fn tell(&mut self, is_room: bool) {
+    fn notify_waiting(&mut self, has_space: bool) {
         self.refused = None;
-        self.core.room.send_replace(is_room);
+        self.core.space_freed.send_replace(has_space);
     }
 
     /// Validates a job against the index. Returns the records to write and the reply.
-    fn judge_one(&self, work: Work, is_full: bool) -> Result<(Vec<Act>, Vec<bool>), StoreError> {
+    fn validate_job(&self, work: Work, is_full: bool) -> Result<(Vec<Act>, Vec<bool>), StoreError> {
         let verdict = match &work {
             _ if !self.core.is_writable() => Err(StoreError::NotWritable),
-            Work::Put { meta, crc, replaces, .. } => self.judge_shard(meta, *crc, *replaces),
+            Work::Put { meta, crc, replaces, .. } => self.validate_shard(meta, *crc, *replaces),
             Work::Commit(filled) => match &filled.moves {
-                Some(entry) => self.is_shown(entry),
-                None => self.judge_shard(&filled.meta, filled.crc, filled.replaces),
+                Some(entry) => self.is_current(entry),
+                None => self.validate_shard(&filled.meta, filled.crc, filled.replaces),
             },
-            Work::Delete(_) | Work::Room(_) => Ok(true),
+            Work::Delete(_) | Work::CheckSpace(_) => Ok(true),
         };
         match (verdict, work) {
-            (Ok(true), Work::Put { .. } | Work::Room(_)) if is_full => Err(StoreError::Full),
+            (Ok(true), Work::Put { .. } | Work::CheckSpace(_)) if is_full => Err(StoreError::Full),
             (Ok(true), Work::Put { meta, bytes, crc, .. }) => {
                 Ok((vec![Act::Put { meta, bytes, crc }], Vec::new()))
             }
             (Ok(true), Work::Commit(filled)) => Ok((vec![Act::Commit(filled)], Vec::new())),
-            (Ok(_), Work::Delete(keys)) => self.judge_delete(&keys),
+            (Ok(_), Work::Delete(keys)) => self.validate_delete(&keys),
             // Dropping a reservation here releases its space.
             (verdict, _) => verdict.map(|_| (Vec::new(), Vec::new())),
         }
@@ -582,7 +583,7 @@ impl Committer {
 
     /// Whether a shard must be written. `false` if identical content exists, or if the damaged
     /// record that it replaces has been deleted.
-    fn judge_shard(
+    fn validate_shard(
         &self,
         meta: &ShardMeta,
         crc: u32,
@@ -600,7 +601,7 @@ impl Committer {
     }
 
     /// Whether the index still has this record at this position.
-    fn is_shown(&self, entry: &Entry) -> Result<bool, StoreError> {
+    fn is_current(&self, entry: &Entry) -> Result<bool, StoreError> {
         let shown = self.core.find(entry.meta.key)?;
         Ok(shown.is_some_and(|shown| {
             (shown.sequence, shown.place()) == (entry.sequence, entry.place())
@@ -612,14 +613,14 @@ impl Committer {
     /// An absent key needs none: any record of it on the disk, even a torn one, is already hidden
     /// by a tombstone that outlives it. The exception is a record that no open could read. If it
     /// becomes readable, it is an orphan, which the audit finds.
-    fn judge_delete(&self, keys: &[ShardKey]) -> Result<(Vec<Act>, Vec<bool>), StoreError> {
+    fn validate_delete(&self, keys: &[ShardKey]) -> Result<(Vec<Act>, Vec<bool>), StoreError> {
         let mut buried = BTreeSet::new();
         let (mut acts, mut existed) = (Vec::new(), Vec::with_capacity(keys.len()));
         for key in keys {
             let is_first = buried.insert(*key);
             let known = self.core.row(*key)?.filter(|_| is_first).map(|entry| entry.meta);
             existed.push(known.is_some());
-            acts.extend(known.map(Act::Bury));
+            acts.extend(known.map(Act::Tombstone));
         }
         Ok((acts, existed))
     }
@@ -627,11 +628,11 @@ impl Committer {
     /// The space available to small shards, without the reserve for tombstones, compaction and the
     /// next checkpoint.
     fn spare(&self) -> u64 {
-        self.spare_of(self.core.small_room().unwrap_or(u64::MAX))
+        self.spare_of(self.core.small_free_bytes().unwrap_or(u64::MAX))
     }
 
     fn spare_of(&self, free: u64) -> u64 {
-        let room = free.saturating_add(self.small.prefilled_room());
+        let room = free.saturating_add(self.small.prefilled_bytes());
         room.saturating_sub(self.core.shard_floor_bytes())
     }
 
@@ -823,7 +824,7 @@ impl Committer {
                     None => self.compactor.note(filled.meta.length),
                 }
             }
-            Act::Bury(meta) => self.reclaimer.mark(meta.key, item.sequence, &segment),
+            Act::Tombstone(meta) => self.reclaimer.mark(meta.key, item.sequence, &segment),
             Act::Keep { key, sequence } => self.reclaimer.mark_again(key, sequence, &segment),
             Act::Move { entry, .. } => self.note_moved(entry.span()),
         }
@@ -838,13 +839,13 @@ impl Committer {
     fn capture(&mut self) -> Capture {
         self.core.wants_checkpoint.store(false, Ordering::Relaxed);
         let index = self.core.index.write().freeze();
-        self.changes.capture(&self.core, &self.reclaimer.graves, index)
+        self.changes.capture(&self.core, &self.reclaimer.dead_records, index)
     }
 
     /// Starts a checkpoint or an increment if one is due, to bound the scan after a crash. If the
     /// helper's queue is full, the next batch tries again.
     fn save_index_if_due(&mut self) {
-        let is_due = self.changes.need_checkpoint(&self.core, &self.reclaimer.graves)
+        let is_due = self.changes.need_checkpoint(&self.core, &self.reclaimer.dead_records)
             || self.core.host.random.rarely("checkpoint-early");
         // Without space for it now, a later batch tries again.
         let next = self.core.checkpoint_bytes.load(Ordering::Relaxed);
@@ -853,7 +854,7 @@ impl Committer {
             // Buffered deletions keep space reserved, so there may be no next batch.
             self.core.wants_checkpoint.store(true, Ordering::Relaxed);
         }
-        if !is_checkpoint && !self.changes.need_addendum(&self.core) {
+        if !is_checkpoint && !self.changes.need_increment(&self.core) {
             return;
         }
         let Ok(chore) = self.core.chores.clone().try_reserve_owned() else { return };
@@ -867,7 +868,7 @@ impl Committer {
             })
         } else {
             let unsaved = self.changes.take(&self.core);
-            Box::new(move || addenda::store(&core, &unsaved))
+            Box::new(move || increments::store(&core, &unsaved))
         };
         chore.send(Chore::Other(Box::new(move || {
             if let Err(error) = save() {
@@ -881,17 +882,18 @@ impl Committer {
         if self.reclaimer.take_results(&self.core) {
             self.compactor.resume();
         }
-        let graves = &self.reclaimer.graves;
+        let dead_records = &self.reclaimer.dead_records;
         // Keep a segment that is still unwritten for the next moves.
-        let is_over = |segment: &Segment| !is_needed(segment, graves) && segment.taken().end > PAGE;
+        let is_over =
+            |segment: &Segment| !is_needed(segment, dead_records) && segment.taken().end > PAGE;
         let left = self.moved.leave_if(is_over);
         left.into_iter().for_each(|segment| self.reclaimer.look_at(segment, 0));
         self.reclaimer.step(&self.core);
-        let graves = &self.reclaimer.graves;
-        self.core.measure_checkpoint(graves);
+        let dead_records = &self.reclaimer.dead_records;
+        self.core.measure_checkpoint(dead_records);
         let mut figures = self.core.figures();
-        figures.dead_records = graves.copy_count() as u64;
-        figures.tombstones = graves.needed();
+        figures.dead_records = dead_records.copy_count() as u64;
+        figures.tombstones = dead_records.needed();
         figures.waiting_bytes = self.reclaimer.waiting_bytes();
     }
 
@@ -911,7 +913,7 @@ impl Committer {
         self.queue.close();
         // Requests that wait for space fail with `Closed`.
         self.waiting.clear();
-        self.tell(true);
+        self.notify_waiting(true);
         let settled = self.small.await_prefill(&self.core).await;
         let settled = settled.and(self.moved.await_prefill(&self.core).await);
         self.core.stop_index_maintenance();
@@ -968,7 +970,7 @@ impl Item {
                 let header = &filled.reservation.header;
                 (header.meta.length, header.span)
             }
-            Act::Put { .. } | Act::Bury(_) | Act::Move { .. } | Act::Keep { .. } => {
+            Act::Put { .. } | Act::Tombstone(_) | Act::Move { .. } | Act::Keep { .. } => {
                 (meta.length, self.act.small_bytes())
             }
         };
@@ -983,7 +985,7 @@ impl Item {
             Act::Put { meta, crc, .. } => (*meta, *crc, meta.length),
             Act::Move { entry, .. } => (entry.meta, entry.crc, entry.reserved),
             Act::Commit(filled) => (filled.meta, filled.crc, filled.reservation.header.meta.length),
-            Act::Bury(_) | Act::Keep { .. } => return None,
+            Act::Tombstone(_) | Act::Keep { .. } => return None,
         };
         let segment = self.segment.clone().expect("what was written is in a segment");
         let (offset, sequence) = (self.offset, self.sequence);
@@ -992,7 +994,7 @@ impl Item {
 }
 
 /// The byte limit of a batch whose first job takes `first`, with `left` free in the active segment.
-fn batch_room(first: u64, left: u64, segment_bytes: u64) -> u64 {
+fn batch_bytes_max(first: u64, left: u64, segment_bytes: u64) -> u64 {
     let most = BATCH_BYTES_MAX.min(segment_bytes / 2);
     // A batch that does not fit would waste the rest of the segment, so stop at its end.
     if left > 0 && first <= left { most.min(left) } else { most }
@@ -1009,7 +1011,7 @@ mod tests {
     #[test]
     fn a_batch_ends_with_its_segment_but_not_where_that_has_ended_already() {
         let segment_bytes = 1 << 20;
-        let room = |first, left| batch_room(first, left, segment_bytes);
+        let room = |first, left| batch_bytes_max(first, left, segment_bytes);
         assert_eq!(room(PAGE, 3 * PAGE), 3 * PAGE);
         assert_eq!(room(4 * PAGE, 3 * PAGE), segment_bytes / 2, "it begins the next segment");
         assert_eq!(room(0, 0), segment_bytes / 2, "small shards go with a large one");

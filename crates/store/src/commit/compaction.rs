@@ -12,12 +12,12 @@
 //!
 //! **Destination.** Moved records are long-lived. Among new writes they would soon be surrounded by
 //! garbage and moved again, so they get a segment of their own, from the reserve if necessary. They
-//! share the clients' segment only when space is very short; see [`Room::has_another`].
+//! share the clients' segment only when space is very short; see [`FreeSpace::has_another`].
 //!
 //! **Rounds.** A round chooses a few victim segments, lists their live records in steps, and moves
 //! them in batches. The committer validates each move, and skips a shard that was deleted or
 //! replaced after the listing. A moved record keeps its sequence. A tombstone is moved only if it
-//! hides a record outside its own segment ([`crate::segment::graves`]).
+//! hides a record outside its own segment ([`crate::segment::dead_records`]).
 //!
 //! **Space.** Compaction may use the reserve, except for a quarter that is left to deletions. A
 //! victim frees nothing until all of it is moved, so a round starts only if its whole cost fits.
@@ -26,7 +26,7 @@
 //! **Nearly full disks.** A single deletion takes a page for a tombstone of 128 bytes, so many of
 //! them fill the reserve with garbage. When less than two segments are left beyond that quarter,
 //! compaction ignores age, takes the segments with the best yield, and may use all but a few pages.
-//! While it can still free space, deletions wait rather than use [`last_room`] or the space of the
+//! While it can still free space, deletions wait rather than use [`compaction_floor_bytes`] or the space of the
 //! running round. The wait always ends: their earlier tombstones are in nearly empty segments, and
 //! that space is enough to compact one whole such segment or many short ones. This also holds after
 //! a crash, because recovery frees the unused tails of the segments that it closes.
@@ -45,7 +45,7 @@ use crate::engine::progress::Resident;
 use crate::format::{Class, PAGE, SMALL_SHARD_BYTES_END, crc, round_up, size, small_span};
 use crate::index::item::SortKey;
 use crate::segment::Segment;
-use crate::segment::graves::Graves;
+use crate::segment::dead_records::DeadRecords;
 use crate::{Damage, ShardKey, StoreError};
 use ashlar_types::bug;
 use std::collections::{BTreeSet, VecDeque};
@@ -72,7 +72,7 @@ const PUT_BYTES_MIN: u64 = 32 * 1024;
 const SPARE_PART: u64 = 32;
 /// This many spare segments count as none, because clients and compaction each start one.
 const SPARE_SEGMENTS: u64 = 2;
-/// The pages that [`last_room`] adds for batch padding and headers.
+/// The pages that [`compaction_floor_bytes`] adds for batch padding and headers.
 const LAST_PAGES: u64 = 8;
 /// A file shorter than the segment size divided by this counts its missing length as garbage, so
 /// that short files do not accumulate.
@@ -132,7 +132,7 @@ struct Ahead {
 }
 
 /// The space available to compaction, in bytes.
-pub(crate) struct Room {
+pub(crate) struct FreeSpace {
     /// Free on the disk, including the reserve.
     pub(crate) free: u64,
     /// Free beyond the reserve and the needs of waiting writers.
@@ -147,7 +147,7 @@ pub(crate) struct Room {
     pub(crate) awaits_segment: bool,
 }
 
-impl Room {
+impl FreeSpace {
     /// Whether compaction may start a segment of its own.
     ///
     /// This ignores `spare`, which clients exhaust whenever compaction lags. A crash closes both
@@ -174,15 +174,15 @@ impl Room {
     fn budget(&self, config: &StoreConfig) -> Budget {
         let segment_bytes = config.small_segment_bytes;
         let is_enough = self.left_to(Aim::Value, config) >= SPARE_SEGMENTS * segment_bytes;
-        let aim = if is_enough { Aim::Value } else { Aim::Room };
+        let aim = if is_enough { Aim::Value } else { Aim::Yield };
         Budget { aim, most: self.left_to(aim, config), segment_bytes }
     }
 
     /// The space that a round with this aim may use.
     fn left_to(&self, aim: Aim, config: &StoreConfig) -> u64 {
         let others = match aim {
-            Aim::Value => (config.reserve_bytes / 4).max(last_room(config)),
-            Aim::Room => LAST_PAGES / 2 * PAGE,
+            Aim::Value => (config.reserve_bytes / 4).max(compaction_floor_bytes(config)),
+            Aim::Yield => LAST_PAGES / 2 * PAGE,
         };
         self.all().saturating_sub(others)
     }
@@ -194,7 +194,7 @@ enum Aim {
     /// Minimise writes in the long run, by cost, benefit and age.
     Value,
     /// Free space at once on a nearly full disk, by the best ratio of freed to written bytes.
-    Room,
+    Yield,
 }
 
 /// The bytes that a round may write before it frees any.
@@ -220,7 +220,7 @@ impl Budget {
 
 /// The space that deletions leave to compaction. It suffices to compact a segment with one
 /// tombstone in each page, which is how single deletions fill the reserve.
-pub(crate) fn last_room(config: &StoreConfig) -> u64 {
+pub(crate) fn compaction_floor_bytes(config: &StoreConfig) -> u64 {
     config.small_segment_bytes / 8 + LAST_PAGES * PAGE
 }
 
@@ -322,7 +322,7 @@ impl Compactor {
     #[cfg(test)]
     pub(crate) fn awaiting_helper() -> Self {
         let (victims, residents, queue) = (BTreeSet::new(), Vec::new(), VecDeque::new());
-        let (aim, costs, stage) = (Aim::Room, 0, Stage::Moving);
+        let (aim, costs, stage) = (Aim::Yield, 0, Stage::Moving);
         let round = Some(Round { aim, costs, victims, stage, residents, queue });
         Self { round, is_paused: true, ..Self::new() }
     }
@@ -368,13 +368,13 @@ impl Compactor {
 
     /// The space that deletions must leave while compaction can still free some.
     pub(crate) fn claims(&self, core: &Core) -> u64 {
-        let round = self.round.as_ref().filter(|round| round.aim == Aim::Room);
-        last_room(&core.config) + round.map_or(0, |round| round.costs)
+        let round = self.round.as_ref().filter(|round| round.aim == Aim::Yield);
+        compaction_floor_bytes(&core.config) + round.map_or(0, |round| round.costs)
     }
 
     /// Whether compaction may still free space: a round is running, or victims are due to be
     /// chosen.
-    pub(crate) fn may_give_room(&self, core: &Core) -> bool {
+    pub(crate) fn may_free_space(&self, core: &Core) -> bool {
         self.round.is_some() || (self.changed_bytes >= self.look_after(core) && !self.is_paused)
     }
 
@@ -389,8 +389,8 @@ impl Compactor {
     pub(crate) fn step(
         &mut self,
         core: &Arc<Core>,
-        graves: &Graves,
-        room: &Room,
+        dead_records: &DeadRecords,
+        room: &FreeSpace,
         is_idle: bool,
     ) -> Vec<Act> {
         let segment_bytes = core.config.small_segment_bytes;
@@ -403,11 +403,11 @@ impl Compactor {
         if self.round.is_none() {
             let budget = room.budget(&core.config);
             self.changed_bytes = 0;
-            self.is_nearly_out = budget.aim == Aim::Room;
+            self.is_nearly_out = budget.aim == Aim::Yield;
             // On a nearly full disk, wait until the emptied segment is freed. More moves would take
             // the last space.
             if !self.is_nearly_out || !room.awaits_segment {
-                self.round = choose(core, graves, &self.unreadable, percent, budget);
+                self.round = choose(core, dead_records, &self.unreadable, percent, budget);
             }
             if self.round.is_none() && self.is_nearly_out {
                 // Try again when space has been freed.
@@ -416,7 +416,7 @@ impl Compactor {
             }
         }
         let Some(mut round) = self.round.take() else { return Vec::new() };
-        if !round.survey(core, graves, &mut self.unreadable) {
+        if !round.survey(core, dead_records, &mut self.unreadable) {
             self.round = Some(round);
             return Vec::new();
         }
@@ -431,7 +431,7 @@ impl Compactor {
             return Vec::new();
         }
         self.put_bytes = 0;
-        let acts = self.moves(&mut round, core, graves, bytes_max, room);
+        let acts = self.moves(&mut round, core, dead_records, bytes_max, room);
         if round.queue.is_empty() {
             // There may be more victims than fit into one round.
             self.hurry(core);
@@ -445,9 +445,9 @@ impl Compactor {
         &mut self,
         round: &mut Round,
         core: &Core,
-        graves: &Graves,
+        dead_records: &DeadRecords,
         bytes_max: u64,
-        room: &Room,
+        room: &FreeSpace,
     ) -> Vec<Act> {
         let (mut acts, mut bytes, mut end) = (Vec::new(), 0, u64::MAX);
         let mut keys = BTreeSet::new();
@@ -461,7 +461,7 @@ impl Compactor {
             if self.unreadable.contains(&resident.generation) {
                 continue;
             }
-            match judge(core, graves, resident) {
+            match plan_move(core, dead_records, resident) {
                 Ok(Some(act)) => {
                     let with_it = bytes + act.small_bytes();
                     if acts.is_empty() {
@@ -489,7 +489,12 @@ impl Compactor {
 
 impl Round {
     /// Lists more records of the victims. Returns `true` if the list was already complete.
-    fn survey(&mut self, core: &Core, graves: &Graves, unreadable: &mut BTreeSet<u64>) -> bool {
+    fn survey(
+        &mut self,
+        core: &Core,
+        dead_records: &DeadRecords,
+        unreadable: &mut BTreeSet<u64>,
+    ) -> bool {
         match self.stage {
             Stage::Shards(from) => {
                 let next = self.survey_shards(core, from, unreadable);
@@ -497,7 +502,7 @@ impl Round {
                 false
             }
             Stage::Tombstones(after) => {
-                let next = self.survey_tombstones(graves, after);
+                let next = self.survey_tombstones(dead_records, after);
                 self.stage = match next {
                     Some(last) => Stage::Tombstones(Some(last)),
                     None => {
@@ -535,9 +540,13 @@ impl Round {
         None
     }
 
-    fn survey_tombstones(&mut self, graves: &Graves, after: Option<ShardKey>) -> Option<ShardKey> {
+    fn survey_tombstones(
+        &mut self,
+        dead_records: &DeadRecords,
+        after: Option<ShardKey>,
+    ) -> Option<ShardKey> {
         let mut last = None;
-        let tombstones = graves.tombstones_after(after).take(SURVEY_ENTRIES).enumerate();
+        let tombstones = dead_records.tombstones_after(after).take(SURVEY_ENTRIES).enumerate();
         for (count, (key, tombstone)) in tombstones {
             last = (count + 1 == SURVEY_ENTRIES).then_some(key);
             let generation = tombstone.generation;
@@ -597,7 +606,7 @@ fn pace(is_short: bool) -> (u64, u64) {
 /// Chooses the victims of the next round, if there are any.
 fn choose(
     core: &Core,
-    graves: &Graves,
+    dead_records: &DeadRecords,
     unreadable: &BTreeSet<u64>,
     percent: u64,
     budget: Budget,
@@ -609,14 +618,14 @@ fn choose(
         .filter(|segment| segment.header.class == Class::Small)
         .filter(|segment| !segment.is_in_use())
         .filter(|segment| !unreadable.contains(&segment.header.generation))
-        .map(|segment| candidate(segment, graves))
+        .map(|segment| candidate(segment, dead_records))
         // The reclaimer frees segments without live records.
         .filter(|candidate| candidate.lives > 0)
         .collect();
     drop(segments);
     let chosen = match budget.aim {
         Aim::Value => best(candidates, now, percent, budget),
-        Aim::Room => cheapest(candidates, budget),
+        Aim::Yield => cheapest(candidates, budget),
     };
     let has_shards = chosen.iter().any(|candidate| candidate.has_shards);
     let stage = if has_shards { Stage::Shards((0, 0)) } else { Stage::Tombstones(None) };
@@ -667,27 +676,28 @@ fn cheapest(mut candidates: Vec<Candidate>, budget: Budget) -> Vec<Candidate> {
     if gives > budget.costs(lives) { chosen } else { Vec::new() }
 }
 
-fn candidate(segment: &Arc<Segment>, graves: &Graves) -> Candidate {
+fn candidate(segment: &Arc<Segment>, dead_records: &DeadRecords) -> Candidate {
     let generation = segment.header.generation;
     let length = segment.file.len().unwrap_or_default().max(PAGE);
     let whole = segment.header.bytes;
     let room = if length < whole / SHORT_PART { whole } else { length };
     let room = room.saturating_sub(PAGE).max(1);
-    let lives = segment.live_bytes() + graves.needed_in(generation) * small_span(0);
-    let has_dead = graves.of_segment(generation).next().is_some();
+    let lives = segment.live_bytes() + dead_records.needed_in(generation) * small_span(0);
+    let has_dead = dead_records.of_segment(generation).next().is_some();
     let has_shards = segment.live_records() > 0;
     Candidate { generation, length, room, lives, has_dead, has_shards }
 }
 
 /// The record that moves a resident, or `None` if it is no longer live at that position.
-pub(crate) fn judge(
+pub(crate) fn plan_move(
     core: &Core,
-    graves: &Graves,
+    dead_records: &DeadRecords,
     resident: Resident,
 ) -> Result<Option<Act>, StoreError> {
     let Resident { generation, offset, key } = resident;
     let Some(offset) = offset else {
-        let kept = graves.needed_tombstone(key).filter(|found| found.generation == generation);
+        let kept =
+            dead_records.needed_tombstone(key).filter(|found| found.generation == generation);
         return Ok(kept.map(|tombstone| Act::Keep { key, sequence: tombstone.sequence }));
     };
     let entry = core.find(key)?;
@@ -695,7 +705,7 @@ pub(crate) fn judge(
     match entry.filter(|_| place == Some((generation, offset))) {
         Some(entry) => match entry.read_unverified() {
             Err(StoreError::Io(_)) if bug!("compacted-without-the-unread") => {
-                Ok(Some(Act::Bury(entry.meta)))
+                Ok(Some(Act::Tombstone(entry.meta)))
             }
             bytes => {
                 let bytes = bytes?;
@@ -776,7 +786,7 @@ mod tests {
         for reserve_bytes in [128, 256, 512, 1_024] {
             let config =
                 StoreConfig { small_segment_bytes, reserve_bytes, ..StoreConfig::new("/disk") };
-            let room = |free| Room {
+            let room = |free| FreeSpace {
                 free,
                 spare: 0,
                 own: 0,
@@ -794,8 +804,8 @@ mod tests {
     fn l1_what_deletions_leave_is_enough_to_win_back_what_they_have_taken() {
         for small_segment_bytes in [256 << 10, 4 << 20, 64 << 20] {
             let config = StoreConfig { small_segment_bytes, ..StoreConfig::new("/disk") };
-            let left = last_room(&config);
-            let room = Room {
+            let left = compaction_floor_bytes(&config);
+            let room = FreeSpace {
                 free: left,
                 spare: 0,
                 own: 0,
@@ -804,7 +814,7 @@ mod tests {
                 awaits_segment: false,
             };
             let budget = room.budget(&config);
-            assert_eq!(budget.aim, Aim::Room);
+            assert_eq!(budget.aim, Aim::Yield);
             // One tombstone per page, and many segments of one or two pages that crashes have
             // closed.
             let pages = small_segment_bytes / PAGE - 1;

@@ -60,7 +60,7 @@ impl Prefill {
         // Held during the write, so that the space is not reserved meanwhile.
         let Some(allocator) = core.allocator.try_lock() else { return Ok(()) };
         let generation = last.header.generation;
-        let length = PREFILL_BYTES.min(last.segment.room() / PAGE * PAGE);
+        let length = PREFILL_BYTES.min(last.segment.bytes_left() / PAGE * PAGE);
         if length == 0
             || allocator.active.as_ref().is_none_or(|active| active.header.generation != generation)
         {

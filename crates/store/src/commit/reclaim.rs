@@ -18,8 +18,8 @@ use crate::engine::Core;
 use crate::engine::progress::Reclaimed;
 use crate::engine::space::Recycled;
 use crate::format::Class;
+use crate::segment::dead_records::{DeadRecords, Tombstone};
 use crate::segment::entry::{Condemned, Entry};
-use crate::segment::graves::{Graves, Tombstone};
 use crate::segment::{FREE_DIR, SEGMENT_DIR, Segment};
 use ashlar_host::{Disk, OpenMode};
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ struct Order {
 /// Tracks dead records and the space that waits to be freed. Owned by the committer.
 #[derive(Debug, Default)]
 pub(crate) struct Reclaimer {
-    pub(crate) graves: Graves,
+    pub(crate) dead_records: DeadRecords,
     condemned: Vec<Condemned>,
     /// Segments that may be empty, each with the last reader era that can still see its records.
     emptied: BTreeMap<u64, (Arc<Segment>, u64)>,
@@ -54,14 +54,14 @@ pub(crate) struct Reclaimer {
 }
 
 impl Reclaimer {
-    pub(crate) fn new(graves: Graves, condemned: Vec<Condemned>) -> Self {
-        Self { graves, condemned, ..Self::default() }
+    pub(crate) fn new(dead_records: DeadRecords, condemned: Vec<Condemned>) -> Self {
+        Self { dead_records, condemned, ..Self::default() }
     }
 
     /// Records that an entry was deleted, replaced or moved.
     pub(crate) fn add(&mut self, entry: &Entry, era: u64) {
         let copy = entry.dead_copy();
-        self.graves.add(copy);
+        self.dead_records.add(copy);
         let segment = entry.segment.clone();
         if segment.header.class == Class::Large {
             let (from, to) = (copy.offset, copy.offset + copy.span);
@@ -72,14 +72,14 @@ impl Reclaimer {
 
     /// Records a durable tombstone. The deleted entry must have been passed to [`Self::add`].
     pub(crate) fn mark(&mut self, key: ShardKey, sequence: u64, segment: &Arc<Segment>) {
-        self.graves.add_unshown(sequence, key);
+        self.dead_records.add_uncheckpointed(sequence, key);
         self.mark_again(key, sequence, segment);
     }
 
     /// Records the position of a tombstone, for example after a move.
     pub(crate) fn mark_again(&mut self, key: ShardKey, sequence: u64, segment: &Arc<Segment>) {
         let generation = segment.header.generation;
-        self.graves.mark(key, Tombstone { sequence, generation });
+        self.dead_records.mark(key, Tombstone { sequence, generation });
         // A segment with only tombstones never loses a shard, so nothing else would queue it.
         self.look_at(segment.clone(), 0);
     }
@@ -121,11 +121,11 @@ impl Reclaimer {
         let Some(done) = done else { return false };
         self.is_running = false;
         for copy in &done.punched {
-            self.graves.forget(copy);
+            self.dead_records.forget(copy);
         }
         let mut segments = core.segments.lock();
         for &generation in &done.gone {
-            self.graves.forget_segment(generation);
+            self.dead_records.forget_segment(generation);
             segments.remove(&generation);
         }
         drop(segments);
@@ -135,7 +135,7 @@ impl Reclaimer {
 
     /// Gives the helper its next order, if it has none.
     pub(crate) fn step(&mut self, core: &Arc<Core>) {
-        self.graves.show(core.checkpointed.load(Ordering::Acquire));
+        self.dead_records.show(core.checkpointed.load(Ordering::Acquire));
         let mut given_up = core.given_up.lock();
         let given_up = std::mem::take(&mut *given_up);
         for condemned in given_up {
@@ -167,7 +167,7 @@ impl Reclaimer {
         let (mut dead, mut awaits_readers) = (Vec::new(), false);
         self.emptied.retain(|&generation, (segment, era)| {
             let is_used = filled == Some(generation) || segment.is_in_use();
-            if !is_needed(segment, &self.graves) && !is_used {
+            if !is_needed(segment, &self.dead_records) && !is_used {
                 if core.readers.have_left(*era) {
                     dead.push(segment.clone());
                     return false;
@@ -205,8 +205,8 @@ impl Reclaimer {
 }
 
 /// Whether a segment has a live shard or a tombstone that is still needed.
-pub(crate) fn is_needed(segment: &Segment, graves: &Graves) -> bool {
-    segment.live_records() > 0 || graves.needed_in(segment.header.generation) > 0
+pub(crate) fn is_needed(segment: &Segment, dead_records: &DeadRecords) -> bool {
+    segment.live_records() > 0 || dead_records.needed_in(segment.header.generation) > 0
 }
 
 impl Core {

@@ -73,7 +73,7 @@ impl SmallWriter {
         let left = self.leave_if(|_| true);
         // A running prefill would allocate the tail again.
         if let Some(left) = left.as_ref().filter(|_| !is_prefilled) {
-            let ended = left.give_rest_back(left.header.bytes / REST_PART);
+            let ended = left.truncate_tail(left.header.bytes / REST_PART);
             ended.map_err(|error| core.write_failed("end", &left.path, &error))?;
         }
         Ok(left)
@@ -96,12 +96,12 @@ impl SmallWriter {
     }
 
     /// The largest batch that still fits into the active segment.
-    pub(crate) fn room(&self) -> u64 {
-        self.active.as_ref().map_or(0, |segment| segment.room() / PAGE * PAGE)
+    pub(crate) fn bytes_left(&self) -> u64 {
+        self.active.as_ref().map_or(0, |segment| segment.bytes_left() / PAGE * PAGE)
     }
 
     /// The space that is allocated but unwritten, including that of a prefill not yet polled.
-    pub(crate) fn prefilled_room(&self) -> u64 {
+    pub(crate) fn prefilled_bytes(&self) -> u64 {
         let Some(segment) = &self.active else { return 0 };
         let length = segment.file.len().unwrap_or(self.prefilled);
         length.saturating_sub(segment.taken().end)
@@ -113,7 +113,7 @@ impl SmallWriter {
         core: &Core,
         bytes: u64,
     ) -> Result<(Arc<Segment>, u64), StoreError> {
-        if let Some(segment) = self.active.clone().filter(|segment| segment.room() >= bytes) {
+        if let Some(segment) = self.active.clone().filter(|segment| segment.bytes_left() >= bytes) {
             self.hold(core, &segment)?;
             let end = segment.taken().end;
             return Ok((segment, end));

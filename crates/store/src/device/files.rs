@@ -102,7 +102,7 @@ impl Slot {
 impl SegmentFile {
     /// The open file. It stays open for as long as it is held.
     pub(crate) fn open(&self) -> io::Result<Arc<dyn File>> {
-        self.open_in(&self.slot, || self.open_anew())
+        self.open_in(&self.slot, || self.open_file())
     }
 
     /// The file for direct reads, or the ordinary one if the file system does not support them.
@@ -133,7 +133,7 @@ impl SegmentFile {
     }
 
     /// Falls back to read-only mode on a read-only file system, so that shards stay readable.
-    fn open_anew(&self) -> io::Result<Arc<dyn File>> {
+    fn open_file(&self) -> io::Result<Arc<dyn File>> {
         let disk = &self.files.disk;
         let opened = match disk.open(&self.path, OpenMode::ReadWrite) {
             Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {

@@ -69,7 +69,8 @@ impl Core {
             }
             allocator.is_borrowed = false;
         }
-        let segment = match allocator.active.clone().filter(|segment| segment.room() >= span) {
+        let segment = match allocator.active.clone().filter(|segment| segment.bytes_left() >= span)
+        {
             Some(segment) => segment,
             None => {
                 // On failure the old segment stays active, because a shorter shard may still fit.
@@ -108,7 +109,7 @@ impl Core {
     pub(crate) fn try_reserve(self: &Arc<Self>, meta: ShardMeta) -> Option<Reservation> {
         let allocator = self.allocator.try_lock().filter(|allocator| !allocator.is_closed)?;
         let (segment, writing) = (allocator.active.clone()?, allocator.writing.clone()?);
-        if allocator.is_borrowed || segment.room() < large_span(meta.length) {
+        if allocator.is_borrowed || segment.bytes_left() < large_span(meta.length) {
             return None;
         }
         let header = self.next_header(&segment, Kind::Shard, meta);
@@ -140,7 +141,7 @@ impl Core {
         taken.open.insert(header.offset);
         taken.end = header.offset + header.span;
         drop(taken);
-        self.reserved_room.store(segment.room(), Ordering::Relaxed);
+        self.preallocated_bytes.store(segment.bytes_left(), Ordering::Relaxed);
         let (core, is_settled) = (self.clone(), AtomicBool::new(false));
         Reservation { core, segment, writing, header, header_write, is_settled }
     }
@@ -157,9 +158,11 @@ impl Core {
     /// allocated again; without space for that, the segment is closed. A segment with an unreadable
     /// page in its tail counts as full and is not touched, because the page may belong to a shard
     /// (D4).
-    pub(crate) fn renew_room(&self) -> Result<(), StoreError> {
+    pub(crate) fn reallocate_tail(&self) -> Result<(), StoreError> {
         let active = self.allocator.lock().active.clone();
-        let Some(segment) = active.filter(|segment| segment.room() > 0) else { return Ok(()) };
+        let Some(segment) = active.filter(|segment| segment.bytes_left() > 0) else {
+            return Ok(());
+        };
         let failed =
             |error: io::Error| StoreError::io("reallocate space for", &segment.path, &error);
         let (end, bytes) = (segment.taken().end, segment.header.bytes);
@@ -179,7 +182,7 @@ impl Core {
             segment.taken().end = bytes;
         }
         file.sync_data().map_err(failed)?;
-        self.reserved_room.store(segment.room(), Ordering::Relaxed);
+        self.preallocated_bytes.store(segment.bytes_left(), Ordering::Relaxed);
         Ok(())
     }
 
@@ -189,7 +192,7 @@ impl Core {
     pub(crate) fn end_small_segments(&self) -> Result<(), StoreError> {
         let segments = self.segments.lock();
         for segment in segments.values().filter(|segment| segment.header.class == Class::Small) {
-            let ended = segment.give_rest_back(0);
+            let ended = segment.truncate_tail(0);
             ended.map_err(|error| StoreError::io("end", &segment.path, &error))?;
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! The types in which recovery, checkpoints, reclamation and compaction share their progress.
 
 use crate::ShardKey;
-use crate::segment::graves::DeadCopy;
+use crate::segment::dead_records::DeadCopy;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Statistics of the recovery at open.

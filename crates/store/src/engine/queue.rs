@@ -49,7 +49,7 @@ pub(crate) enum Work {
     /// Deletes those of the keys that exist.
     Delete(Vec<ShardKey>),
     /// Writes nothing, but fails with `Full` unless this much space is available to shards.
-    Room(u64),
+    CheckSpace(u64),
 }
 
 /// The result of a job. For a deletion, it lists which keys existed.
@@ -84,16 +84,16 @@ impl Work {
             Self::Put { meta, .. } => std::slice::from_ref(&meta.key),
             Self::Commit(filled) => std::slice::from_ref(&filled.meta.key),
             Self::Delete(keys) => keys,
-            Self::Room(_) => &[],
+            Self::CheckSpace(_) => &[],
         }
     }
 
     /// The space that the request takes from the shards' share, including its row in the next
     /// checkpoint.
-    pub(crate) fn shard_room(&self) -> u64 {
+    pub(crate) fn space_needed(&self) -> u64 {
         match self {
             Self::Put { meta, .. } => small_span(meta.length) + ENTRY_BYTES as u64,
-            Self::Room(bytes) => *bytes,
+            Self::CheckSpace(bytes) => *bytes,
             // Large shards already have a reservation.
             Self::Commit(_) | Self::Delete(_) => 0,
         }
@@ -104,7 +104,7 @@ impl Work {
         match self {
             Self::Put { meta, .. } => small_span(meta.length),
             Self::Delete(keys) => small_span(0) * keys.len() as u64,
-            Self::Commit(_) | Self::Room(_) => 0,
+            Self::Commit(_) | Self::CheckSpace(_) => 0,
         }
     }
 }

@@ -298,7 +298,7 @@ impl Core {
             // The shard at the cursor may have been deleted or replaced.
             let block = cursor.filter(|cursor| cursor.at == at).and_then(|cursor| cursor.block);
             let block = block.filter(|block| *block < blocks(entry.meta.length)).unwrap_or(0);
-            self.look_at_the_disk(&entry);
+            self.drop_cached_segment(&entry);
             let before = step.verified_bytes;
             let verdict = verify_piece(&entry, &self.pool, block, &mut step.verified_bytes);
             let next = match verdict {
@@ -342,7 +342,7 @@ impl Core {
     }
 
     /// Drops a segment from the page cache once per pass, so that the scrub reads the device.
-    fn look_at_the_disk(&self, entry: &Entry) {
+    fn drop_cached_segment(&self, entry: &Entry) {
         let is_new = self.scrub().met.insert(entry.segment.header.generation);
         if is_new {
             // If the file cannot be opened, the read reports that.

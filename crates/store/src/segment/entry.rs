@@ -1,6 +1,6 @@
 //! The location of a shard, and verified reads of it.
 
-use super::graves::DeadCopy;
+use super::dead_records::DeadCopy;
 use crate::device::buffer::{FRAME_BYTES, FramePool};
 use crate::device::recent::BlockRange;
 use crate::format::{

@@ -73,7 +73,7 @@ impl Store {
     /// Returns the bytes moved, or 0 if the shard is no longer at that position.
     async fn move_out(&self, resident: Resident) -> Result<u64, StoreError> {
         // Do not reserve space while all frames are in use.
-        drop(self.core.place_of_frame(BEGIN_PATIENCE).await?);
+        drop(self.core.frame_permit(BEGIN_PATIENCE).await?);
         let reading = Reading::enter(&self.core);
         let place = resident.offset.map(|offset| (resident.generation, offset));
         let entry =

@@ -35,14 +35,14 @@ impl Core {
         }
         self.remove_recycled()?;
         let Some(old) = allocator.active.clone() else { return Ok(()) };
-        let (end, unused) = (old.header.bytes - old.room(), old.room());
+        let (end, unused) = (old.header.bytes - old.bytes_left(), old.bytes_left());
         let holds_garbage = !self.holes_free_space && end > SEGMENT_STEP && self.is_sparse(&old);
         if old.is_in_use() || !(holds_garbage || unused > self.growth_bytes()) {
             return Ok(());
         }
         // A start continues in the newest large segment, so the old one needs a successor.
         let next = self.new_segment(Class::Large, SEGMENT_STEP)?;
-        self.reserved_room.store(next.room(), Ordering::Relaxed);
+        self.preallocated_bytes.store(next.bytes_left(), Ordering::Relaxed);
         (allocator.active, allocator.writing) = (Some(next), None);
         if unused > 0 {
             let punched = old.file.open().and_then(|file| file.punch_hole(end, unused));

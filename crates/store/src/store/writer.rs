@@ -154,7 +154,7 @@ impl ShardWriter {
             behind.ready().await?;
         }
         // Wait as long as for the disk itself, because a failure loses the content received so far.
-        let permit = core.place_of_frame(ANSWER_MAX).await?;
+        let permit = core.frame_permit(ANSWER_MAX).await?;
         Ok(Chunk { frame: core.pool.take(), length: 0, _permit: permit })
     }
 
@@ -184,15 +184,15 @@ impl std::fmt::Debug for ShardWriter {
 impl crate::engine::Core {
     /// Acquires a permit for one frame, in order of arrival. The wait is bounded, because extents
     /// that hold frames on several disks could otherwise deadlock.
-    pub(crate) async fn place_of_frame(
+    pub(crate) async fn frame_permit(
         &self,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<OwnedSemaphorePermit, StoreError> {
         let frames = self.frames.clone();
         if let Ok(place) = frames.clone().try_acquire_owned() {
             return Ok(place);
         }
-        match self.host.clock.timeout(patience, frames.acquire_owned()).await {
+        match self.host.clock.timeout(max_wait, frames.acquire_owned()).await {
             Ok(place) => place.map_err(|_| StoreError::Closed),
             Err(_) => {
                 metrics::counter!("ashlar_store_busy_total", "disk" => self.disk.to_string())

@@ -5,11 +5,11 @@
 use super::sim::*;
 use super::{assert_reads, content, key, meta};
 use crate::commit::committer::Act;
-use crate::commit::compaction::judge;
+use crate::commit::compaction::plan_move;
 use crate::engine::progress::Resident;
 use crate::engine::readers::Reading;
 use crate::format::small_span;
-use crate::segment::graves::Graves;
+use crate::segment::dead_records::DeadRecords;
 use crate::{Space, Store, StoreError};
 use ashlar_host::{CutStyle, Random, SeededRandom};
 use std::collections::{BTreeMap, BTreeSet};
@@ -141,7 +141,7 @@ async fn a_segment_is_filled_to_its_end_however_many_shards_come_at_once() {
     fill(&store, 0..400).await;
     let segments = store.core.segments.lock();
     let full = segments.values().filter(|segment| !segment.is_in_use());
-    let left: Vec<u64> = full.map(|segment| segment.room()).collect();
+    let left: Vec<u64> = full.map(|segment| segment.bytes_left()).collect();
     assert!(left.len() >= 4 && left.iter().all(|&room| room == 0), "{left:?}");
 }
 
@@ -277,7 +277,7 @@ async fn what_was_deleted_or_put_again_since_the_survey_is_not_moved() {
     let entry = store.core.entry(key(1)).unwrap();
     let generation = entry.segment.header.generation;
     let resident = Resident { generation, offset: Some(entry.offset), key: key(1) };
-    let judged = || judge(&store.core, &Graves::default(), resident).unwrap();
+    let judged = || plan_move(&store.core, &DeadRecords::default(), resident).unwrap();
     assert!(matches!(judged(), Some(Act::Move { bytes, .. }) if bytes == content(1, SMALL)));
     delete(&store, [1]).await;
     assert!(judged().is_none());

@@ -83,7 +83,7 @@ async fn an_addendum_that_is_missing_or_damaged_costs_time_and_nothing_else() {
         delete(&store, (0..100).chain(400..403)).await;
         until(&store, "they are punched", |space| space.waiting_bytes == 0).await;
         disk.cut(CutStyle::KeepAll);
-        let addenda: Vec<_> = idx(&disk).into_iter().filter(|path| is_addendum(path)).collect();
+        let addenda: Vec<_> = idx(&disk).into_iter().filter(|path| is_increment(path)).collect();
         assert!(addenda.len() > 5, "{addenda:?}");
         if damaged % 2 == 0 {
             disk.flip(&addenda[damaged], 90).unwrap();
@@ -96,7 +96,7 @@ async fn an_addendum_that_is_missing_or_damaged_costs_time_and_nothing_else() {
         for counter in [100, 399, 403, 413] {
             assert_reads(&store, counter, if counter < 400 { SMALL } else { LARGE }).await;
         }
-        let left: Vec<_> = idx(&disk).into_iter().filter(|path| is_addendum(path)).collect();
+        let left: Vec<_> = idx(&disk).into_iter().filter(|path| is_increment(path)).collect();
         assert_eq!(left.len(), 1, "those of the last checkpoint are gone");
     }
 }
@@ -109,7 +109,7 @@ async fn a_deletion_outlives_a_recovery_that_has_no_room_for_a_checkpoint() {
     // up to the end of the segment: what is free there would come back
     let filling = 1_773_568;
     put(&store, 2, filling).await.unwrap();
-    assert_eq!(store.core.entry(key(2)).unwrap().segment.room(), 0);
+    assert_eq!(store.core.entry(key(2)).unwrap().segment.bytes_left(), 0);
     store.close().await;
     // this checkpoint shows both, and stays the newest one
     let store = open(&disk).await;

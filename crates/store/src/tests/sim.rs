@@ -135,7 +135,7 @@ pub(super) fn runs(disk: &SimDisk) -> Vec<PathBuf> {
     idx(disk).into_iter().filter(|path| path.to_str().unwrap().contains("/run-")).collect()
 }
 
-pub(super) fn is_addendum(path: &Path) -> bool {
+pub(super) fn is_increment(path: &Path) -> bool {
     path.file_name().unwrap().to_str().unwrap().starts_with("add-")
 }
 

@@ -20,8 +20,8 @@ use crate::format::{
 };
 use crate::index::Snapshot;
 use crate::index::manifest::Manifest;
+use crate::segment::dead_records::DeadRecords;
 use crate::segment::entry::Row;
-use crate::segment::graves::Graves;
 use ashlar_host::Disk;
 use ashlar_types::DiskId;
 use std::collections::BTreeMap;
@@ -64,7 +64,7 @@ impl Known {
 
 /// A decoded incremental checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Addendum {
+pub(crate) struct Increment {
     /// The checkpoint and the increments up to this one cover all records up to this sequence.
     pub(crate) sequence: u64,
     /// All segments by generation, with their scan positions.
@@ -99,7 +99,7 @@ pub(crate) struct Unsaved {
 pub(crate) struct Capture {
     pub(crate) sequence: u64,
     pub(crate) segments: BTreeMap<u64, Covered>,
-    pub(crate) graves: Graves,
+    pub(crate) dead_records: DeadRecords,
     pub(crate) index: Snapshot,
     pub(crate) totals: Manifest,
     pub(crate) first: Unsaved,
@@ -129,27 +129,33 @@ impl Changes {
     }
 
     /// Whether a checkpoint is worth its cost now. Each one rewrites all dead records, so many of them make it less frequent.
-    pub(crate) fn need_checkpoint(&self, core: &Core, graves: &Graves) -> bool {
+    pub(crate) fn need_checkpoint(&self, core: &Core, dead_records: &DeadRecords) -> bool {
         let is_followed = core.chain.lock().is_some();
-        self.all_records >= core.buffer_records().max(graves.records_max() / 8)
+        self.all_records >= core.buffer_records().max(dead_records.records_max() / 8)
             || core.wants_checkpoint.load(Ordering::Relaxed)
             || (!is_followed && self.all_scan_bytes >= CHECKPOINT_SCAN_BYTES)
     }
 
     /// Whether an increment is due.
-    pub(crate) fn need_addendum(&self, core: &Core) -> bool {
+    pub(crate) fn need_increment(&self, core: &Core) -> bool {
         self.rows.len() >= RECORDS_MAX * ENTRY_BYTES
             || self.scan_bytes >= core.scan_bytes_max.load(Ordering::Relaxed)
     }
 
     /// Captures a checkpoint of the current state and starts a new chain.
-    pub(crate) fn capture(&mut self, core: &Core, graves: &Graves, index: Snapshot) -> Capture {
-        let (sequence, segments, graves) = (core.acked(), covered(core), graves.snapshot());
+    pub(crate) fn capture(
+        &mut self,
+        core: &Core,
+        dead_records: &DeadRecords,
+        index: Snapshot,
+    ) -> Capture {
+        let (sequence, segments, dead_records) =
+            (core.acked(), covered(core), dead_records.snapshot());
         *self = Self::behind(self.capture + 1, 1);
         Capture {
             sequence,
             segments,
-            graves,
+            dead_records,
             index,
             totals: Manifest::totals(&core.sums, &core.segments),
             first: self.take(core),
@@ -220,7 +226,7 @@ impl Unsaved {
 }
 
 /// Returns `None` if the increment is damaged or is not the next one in `chain`.
-fn decode(bytes: &[u8], disk: DiskId, chain: &Chain) -> Option<Addendum> {
+fn decode(bytes: &[u8], disk: DiskId, chain: &Chain) -> Option<Increment> {
     let body = bytes.len().checked_sub(4).filter(|&body| body >= HEAD_BYTES)?;
     let comes_next = bytes[..8] == *MAGIC
         && get_u32(bytes, 8) == FORMAT
@@ -241,7 +247,7 @@ fn decode(bytes: &[u8], disk: DiskId, chain: &Chain) -> Option<Addendum> {
         Some((get_u64(bytes, 0), Known { covered, class, bytes: most, length }))
     };
     let row = |bytes: &[u8]| Some((Kind::from_code(bytes[KIND_AT])?, decode_row(bytes)));
-    Some(Addendum {
+    Some(Increment {
         sequence: get_u64(bytes, 32),
         segments: segments.chunks_exact(SEGMENT_BYTES).map(segment).collect::<Option<_>>()?,
         rows: rows.chunks_exact(ENTRY_BYTES).map(row).collect::<Option<_>>()?,
@@ -291,14 +297,14 @@ pub(crate) fn load(
     dir: &Path,
     superblock: &Superblock,
     sequence: u64,
-) -> Vec<Addendum> {
+) -> Vec<Increment> {
     let checkpoint = superblock.checkpoint;
     let mut chain = Chain { capture: 0, checkpoint, sequence, next: 1 };
-    let mut addenda = Vec::new();
+    let mut increments = Vec::new();
     loop {
         let bytes = disk.read(&path(dir, checkpoint, chain.next)).unwrap_or_default();
-        let Some(addendum) = decode(&bytes, superblock.disk, &chain) else { return addenda };
-        addenda.push(addendum);
+        let Some(increment) = decode(&bytes, superblock.disk, &chain) else { return increments };
+        increments.push(increment);
         chain.next += 1;
     }
 }
@@ -352,7 +358,7 @@ mod tests {
         );
         assert_eq!(hex[..expected.len()], *expected);
         let rows = vec![(Kind::Shard, row()), (Kind::Tombstone, row())];
-        let whole = Addendum { sequence: 0x13, segments: unsaved.segments, rows };
+        let whole = Increment { sequence: 0x13, segments: unsaved.segments, rows };
         assert_eq!(decode(&bytes, DiskId(3), &chain), Some(whole));
         assert_eq!(decode(&bytes, DiskId(4), &chain), None, "of another disk");
         for other in [

@@ -32,25 +32,25 @@ pub(crate) struct Tombstone {
 }
 
 #[derive(Debug, Default, Clone, Copy)]
-struct Grave {
+struct DeadKey {
     copies: usize,
     tombstone: Option<Tombstone>,
 }
 
 /// The dead records of a disk. When the last copy of a key is gone, its tombstone is released.
 #[derive(Debug, Default)]
-pub(crate) struct Graves {
+pub(crate) struct DeadRecords {
     copies: ChunkedMap<DeadCopy, ()>,
     /// Deletions, by sequence, that no checkpoint reflects yet. The shard's row in the last
     /// checkpoint counts as a copy.
-    unshown: BTreeMap<u64, ShardKey>,
-    by_key: ChunkedMap<ShardKey, Grave>,
+    uncheckpointed: BTreeMap<u64, ShardKey>,
+    by_key: ChunkedMap<ShardKey, DeadKey>,
     /// For each segment, the number of its tombstones that hide a copy outside it. They keep the
     /// segment from being freed.
     needed: BTreeMap<u64, u64>,
 }
 
-impl Graves {
+impl DeadRecords {
     /// The copies and tombstones, for a checkpoint to read. It shares their memory.
     pub(crate) fn snapshot(&self) -> Self {
         Self { copies: self.copies.clone(), by_key: self.by_key.clone(), ..Self::default() }
@@ -58,51 +58,51 @@ impl Graves {
 
     /// Adds a record that became obsolete.
     pub(crate) fn add(&mut self, copy: DeadCopy) {
-        self.change(copy.key, |graves| {
-            if graves.copies.insert(copy, ()) {
-                graves.enter(copy.key);
+        self.change(copy.key, |dead_records| {
+            if dead_records.copies.insert(copy, ()) {
+                dead_records.enter(copy.key);
             }
         });
     }
 
     /// Removes a record that is durably gone.
     pub(crate) fn forget(&mut self, copy: &DeadCopy) {
-        self.change(copy.key, |graves| {
-            if graves.copies.remove(*copy) {
-                graves.leave(copy.key);
+        self.change(copy.key, |dead_records| {
+            if dead_records.copies.remove(*copy) {
+                dead_records.leave(copy.key);
             }
         });
     }
 
     /// Adds a deletion that no checkpoint reflects yet. Idempotent, because recovery may see both a
     /// tombstone and its moved copy.
-    pub(crate) fn add_unshown(&mut self, sequence: u64, key: ShardKey) {
-        self.change(key, |graves| {
-            if graves.unshown.insert(sequence, key).is_none() {
-                graves.enter(key);
+    pub(crate) fn add_uncheckpointed(&mut self, sequence: u64, key: ShardKey) {
+        self.change(key, |dead_records| {
+            if dead_records.uncheckpointed.insert(sequence, key).is_none() {
+                dead_records.enter(key);
             }
         });
     }
 
     /// Releases the deletions up to `sequence`, which a durable checkpoint now reflects.
     pub(crate) fn show(&mut self, sequence: u64) {
-        while let Some(first) = self.unshown.first_entry().filter(|e| *e.key() <= sequence) {
+        while let Some(first) = self.uncheckpointed.first_entry().filter(|e| *e.key() <= sequence) {
             let key = first.remove();
-            self.change(key, |graves| graves.leave(key));
+            self.change(key, |dead_records| dead_records.leave(key));
         }
     }
 
     fn enter(&mut self, key: ShardKey) {
-        let grave = self.by_key.get(key).unwrap_or_default();
-        self.by_key.insert(key, Grave { copies: grave.copies + 1, ..grave });
+        let dead_key = self.by_key.get(key).unwrap_or_default();
+        self.by_key.insert(key, DeadKey { copies: dead_key.copies + 1, ..dead_key });
     }
 
     fn leave(&mut self, key: ShardKey) {
-        let grave = self.by_key.get(key).expect("a copy lies in a grave");
-        if grave.copies == 1 {
+        let dead_key = self.by_key.get(key).expect("a copy lies in a grave");
+        if dead_key.copies == 1 {
             self.by_key.remove(key);
         } else {
-            self.by_key.insert(key, Grave { copies: grave.copies - 1, ..grave });
+            self.by_key.insert(key, DeadKey { copies: dead_key.copies - 1, ..dead_key });
         }
     }
 
@@ -116,11 +116,13 @@ impl Graves {
 
     /// Records a written or moved tombstone, unless its key has no copies or a newer tombstone.
     pub(crate) fn mark(&mut self, key: ShardKey, tombstone: Tombstone) {
-        self.change(key, |graves| {
-            if let Some(grave) = graves.by_key.get(key) {
-                let known = grave.tombstone.map(|known| known.sequence);
+        self.change(key, |dead_records| {
+            if let Some(dead_key) = dead_records.by_key.get(key) {
+                let known = dead_key.tombstone.map(|known| known.sequence);
                 if known <= Some(tombstone.sequence) {
-                    graves.by_key.insert(key, Grave { tombstone: Some(tombstone), ..grave });
+                    dead_records
+                        .by_key
+                        .insert(key, DeadKey { tombstone: Some(tombstone), ..dead_key });
                 }
             }
         });
@@ -128,7 +130,7 @@ impl Graves {
 
     /// The tombstone of a key, if one is still needed for copies anywhere.
     pub(crate) fn tombstone(&self, key: ShardKey) -> Option<Tombstone> {
-        self.by_key.get(key).and_then(|grave| grave.tombstone)
+        self.by_key.get(key).and_then(|dead_key| dead_key.tombstone)
     }
 
     /// The tombstone of a key, if it marks a copy outside of its own segment.
@@ -174,13 +176,13 @@ impl Graves {
         self.tombstones_after(None)
     }
 
-    /// As [`Graves::tombstones`], starting after a key.
+    /// As [`DeadRecords::tombstones`], starting after a key.
     pub(crate) fn tombstones_after(
         &self,
         after: Option<ShardKey>,
     ) -> impl Iterator<Item = (ShardKey, Tombstone)> {
-        let graves = self.by_key.iter(after).filter(move |(key, _)| Some(*key) != after);
-        graves.filter_map(|&(key, grave)| grave.tombstone.map(|found| (key, found)))
+        let dead_records = self.by_key.iter(after).filter(move |(key, _)| Some(*key) != after);
+        dead_records.filter_map(|&(key, dead_key)| dead_key.tombstone.map(|found| (key, found)))
     }
 
     /// Applies a change to one key, and updates the counts of needed tombstones.
@@ -205,11 +207,11 @@ impl Graves {
 
     /// The segment of the key's tombstone, if that tombstone hides a copy outside the segment.
     fn keeps(&self, key: ShardKey) -> Option<u64> {
-        let grave = self.by_key.get(key)?;
-        let Tombstone { generation, .. } = grave.tombstone?;
+        let dead_key = self.by_key.get(key)?;
+        let Tombstone { generation, .. } = dead_key.tombstone?;
         let inside = self.copies_from(DeadCopy { key, ..first_of(generation) });
         let inside = inside.take_while(|copy| copy.generation == generation && copy.key == key);
-        (grave.copies > inside.count()).then_some(generation)
+        (dead_key.copies > inside.count()).then_some(generation)
     }
 }
 
@@ -234,55 +236,55 @@ mod tests {
 
     #[test]
     fn a_tombstone_is_needed_while_a_copy_lies_in_another_segment() {
-        let mut graves = Graves::default();
-        graves.add(copy(1, 10, 0));
-        graves.add(copy(1, 11, 0));
-        graves.mark(key(1), Tombstone { sequence: 5, generation: 11 });
-        assert_eq!((graves.needed_in(10), graves.needed_in(11)), (0, 1));
-        graves.mark(key(1), Tombstone { sequence: 5, generation: 12 });
-        assert_eq!((graves.needed_in(11), graves.needed_in(12)), (0, 1));
-        graves.forget_segment(10);
-        assert_eq!(graves.needed_in(12), 1, "the other copy still lies there");
-        graves.forget(&copy(1, 11, 0));
-        assert_eq!((graves.needed_in(12), graves.tombstone(key(1))), (0, None));
+        let mut dead_records = DeadRecords::default();
+        dead_records.add(copy(1, 10, 0));
+        dead_records.add(copy(1, 11, 0));
+        dead_records.mark(key(1), Tombstone { sequence: 5, generation: 11 });
+        assert_eq!((dead_records.needed_in(10), dead_records.needed_in(11)), (0, 1));
+        dead_records.mark(key(1), Tombstone { sequence: 5, generation: 12 });
+        assert_eq!((dead_records.needed_in(11), dead_records.needed_in(12)), (0, 1));
+        dead_records.forget_segment(10);
+        assert_eq!(dead_records.needed_in(12), 1, "the other copy still lies there");
+        dead_records.forget(&copy(1, 11, 0));
+        assert_eq!((dead_records.needed_in(12), dead_records.tombstone(key(1))), (0, None));
     }
 
     #[test]
     fn a_tombstone_in_the_segment_of_its_only_copy_goes_with_it() {
-        let mut graves = Graves::default();
-        graves.add(copy(2, 10, 0));
-        graves.add(copy(2, 10, 128));
-        graves.mark(key(2), Tombstone { sequence: 5, generation: 10 });
-        assert_eq!(graves.needed_in(10), 0);
-        graves.add(copy(2, 9, 0));
-        assert_eq!(graves.needed_in(10), 1);
-        graves.forget_segment(9);
-        graves.forget_segment(10);
-        assert_eq!((graves.copy_count(), graves.tombstones().count()), (0, 0));
+        let mut dead_records = DeadRecords::default();
+        dead_records.add(copy(2, 10, 0));
+        dead_records.add(copy(2, 10, 128));
+        dead_records.mark(key(2), Tombstone { sequence: 5, generation: 10 });
+        assert_eq!(dead_records.needed_in(10), 0);
+        dead_records.add(copy(2, 9, 0));
+        assert_eq!(dead_records.needed_in(10), 1);
+        dead_records.forget_segment(9);
+        dead_records.forget_segment(10);
+        assert_eq!((dead_records.copy_count(), dead_records.tombstones().count()), (0, 0));
     }
 
     #[test]
     fn a_tombstone_is_needed_until_a_checkpoint_shows_the_deletion() {
-        let mut graves = Graves::default();
-        graves.add(copy(1, 10, 0));
-        graves.add_unshown(5, key(1));
-        graves.add_unshown(5, key(1));
-        graves.mark(key(1), Tombstone { sequence: 5, generation: 10 });
-        graves.forget_segment(10);
-        graves.show(4);
-        assert_eq!(graves.needed_in(10), 1);
-        graves.show(5);
-        assert_eq!((graves.needed(), graves.tombstone(key(1))), (0, None));
+        let mut dead_records = DeadRecords::default();
+        dead_records.add(copy(1, 10, 0));
+        dead_records.add_uncheckpointed(5, key(1));
+        dead_records.add_uncheckpointed(5, key(1));
+        dead_records.mark(key(1), Tombstone { sequence: 5, generation: 10 });
+        dead_records.forget_segment(10);
+        dead_records.show(4);
+        assert_eq!(dead_records.needed_in(10), 1);
+        dead_records.show(5);
+        assert_eq!((dead_records.needed(), dead_records.tombstone(key(1))), (0, None));
     }
 
     #[test]
     fn the_newest_tombstone_of_a_key_holds_and_one_over_nothing_is_not_kept() {
-        let mut graves = Graves::default();
-        graves.mark(key(3), Tombstone { sequence: 1, generation: 1 });
-        assert_eq!(graves.tombstone(key(3)), None);
-        graves.add(copy(3, 1, 0));
-        graves.mark(key(3), Tombstone { sequence: 7, generation: 2 });
-        graves.mark(key(3), Tombstone { sequence: 6, generation: 3 });
-        assert_eq!(graves.tombstone(key(3)), Some(Tombstone { sequence: 7, generation: 2 }));
+        let mut dead_records = DeadRecords::default();
+        dead_records.mark(key(3), Tombstone { sequence: 1, generation: 1 });
+        assert_eq!(dead_records.tombstone(key(3)), None);
+        dead_records.add(copy(3, 1, 0));
+        dead_records.mark(key(3), Tombstone { sequence: 7, generation: 2 });
+        dead_records.mark(key(3), Tombstone { sequence: 6, generation: 3 });
+        assert_eq!(dead_records.tombstone(key(3)), Some(Tombstone { sequence: 7, generation: 2 }));
     }
 }
