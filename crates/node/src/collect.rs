@@ -44,15 +44,15 @@ pub(crate) enum CollectError {
     #[error("the request lists {0} shards; the limit is {COLLECT_SHARDS_MAX}")]
     TooMany(usize),
     #[error("cannot confirm with the metadata range that the extents are unreferenced: {0}")]
-    NotJudged(String),
+    NotConfirmed(String),
 }
 
 /// Shards that are confirmed as garbage but may still exist, because their disk is read-only or
 /// hung. They are never referenced again, so moves can skip them.
 #[derive(Debug, Default)]
-pub(crate) struct LetGo(Mutex<BTreeMap<DiskId, BTreeSet<ShardKey>>>);
+pub(crate) struct PendingGarbage(Mutex<BTreeMap<DiskId, BTreeSet<ShardKey>>>);
 
-impl LetGo {
+impl PendingGarbage {
     fn disks(&self) -> MutexGuard<'_, BTreeMap<DiskId, BTreeSet<ShardKey>>> {
         self.0.lock()
     }
@@ -126,10 +126,10 @@ impl DataNode {
         let keys: Vec<ShardKey> = shards.iter().map(key).collect();
         // Noted before the deletion, so that a concurrent copy sees it when it finishes.
         self.incoming.deleted(&store, &keys);
-        self.let_go.note(&store, &keys);
+        self.pending_garbage.note(&store, &keys);
         let deleted = store.delete_many(&keys).await;
         let gone = keys.iter().zip(&deleted).filter(|(_, deleted)| deleted.is_ok());
-        self.let_go.forget(disk, gone.map(|(key, _)| *key));
+        self.pending_garbage.forget(disk, gone.map(|(key, _)| *key));
         let outcome = |deleted: Result<bool, StoreError>| match deleted {
             Ok(_) => CollectOutcome::Gone,
             Err(error) => {
@@ -148,7 +148,7 @@ async fn collectable(
     let extents: BTreeSet<ExtentId> = request.shards.iter().map(|shard| shard.extent).collect();
     let extents: Vec<ExtentId> = extents.into_iter().collect();
     let answers = judge.are_collectable(&request.at, extents.clone()).await;
-    let answers = answers.map_err(CollectError::NotJudged)?;
+    let answers = answers.map_err(CollectError::NotConfirmed)?;
     let answers: BTreeMap<ExtentId, bool> = extents.into_iter().zip(answers).collect();
     Ok(answers.into_iter().filter_map(|(extent, may_go)| may_go.then_some(extent)).collect())
 }

@@ -203,7 +203,7 @@ pub(crate) enum CopyError {
     #[error("cannot delete this slot's stale shards from the target disk: {0}")]
     NotDropped(#[from] StoreError),
     #[error("cannot confirm that this slot's stale shards are safe to delete: {0}")]
-    NotTold(String),
+    NotSafeToDelete(String),
     #[error("cannot list this slot on the target disk: {0}")]
     Index(StoreError),
     #[error("the target disk is not responding")]
@@ -537,7 +537,7 @@ impl DataNode {
                 // Paused or superseded.
                 Err(_) if !self.moves_to_here(&self.map()).contains(&step) => {}
                 Err(error) => {
-                    self.tell_delay(step, &error);
+                    self.report_delay(step, &error);
                     if !error.is_refusal() {
                         refusals.note_taken(self.incoming.copied_bytes(step.to) - taken);
                     } else if refusals.are_enough(self.host.clock.now()) {
@@ -556,7 +556,7 @@ impl DataNode {
         step
     }
 
-    fn tell_delay(&self, step: SlotMove, error: &CopyError) {
+    fn report_delay(&self, step: SlotMove, error: &CopyError) {
         let SlotMove { group, slot, to, .. } = step;
         metrics::counter!("ashlar_moves_delayed_total").increment(1);
         tracing::debug!(%group, slot = slot.0, %error, "slot move failed; will retry");
@@ -590,7 +590,7 @@ impl DataNode {
         let Some(store) = self.store(step.to) else { return Ok(Round::Overtaken) };
         let _loan = is_replacement(&self.map(), step).then(|| store.lend_reserve());
         let copying = Box::pin(self.copy_once(step, source));
-        self.while_it_answers(&store, copying).await.unwrap_or(Err(CopyError::Silent))
+        self.unless_hung(&store, copying).await.unwrap_or(Err(CopyError::Silent))
     }
 
     /// Runs one round: list, copy, recount and switch.
@@ -610,7 +610,7 @@ impl DataNode {
         let has_old = self.departures.of(at).is_some();
         let keeps_old = has_old && self.awaits_salvage(at).await;
         if keeps_old && moving.priority() == Priority::Yielding && moving.store.usage().writable {
-            return Err(CopyError::NotTold(
+            return Err(CopyError::NotSafeToDelete(
                 "the disk has returned and is still being checked".to_owned(),
             ));
         }
@@ -644,7 +644,7 @@ impl DataNode {
         self.incoming.tries.forget(step.to);
         // Reported only after the switch. In a round that is repeated, a skipped extent may have
         // been a write in progress.
-        moving.tell_losses(&lost, &here);
+        moving.report_losses(&lost, &here);
         Ok(Round::Switched)
     }
 
@@ -784,7 +784,7 @@ impl DataNode {
 
     fn allowance(&self, moving: &Moving<'_>) -> Allowance {
         let priority = moving.priority();
-        let may_grow = priority != Priority::Yielding || self.courtesy().per_mille().is_none();
+        let may_grow = priority != Priority::Yielding || self.throttle().per_mille().is_none();
         // Reconstruction reserves memory for every slot of the group. This keeps it to three times the budget.
         let slots = if moving.home.is_some() { 1 } else { moving.group.profile.width() };
         let parts = self.incoming.budget_parts(moving.step.to) * usize::from(slots).div_ceil(3);
@@ -795,7 +795,7 @@ impl DataNode {
     pub(crate) fn copies_at_once(&self, priority: Priority) -> usize {
         match priority {
             Priority::Urgent | Priority::Critical => COPIES_AT_ONCE,
-            Priority::Yielding => self.courtesy().part_of(COPIES_AT_ONCE),
+            Priority::Yielding => self.throttle().part_of(COPIES_AT_ONCE),
         }
     }
 
@@ -1023,7 +1023,7 @@ impl Moving<'_> {
     }
 
     /// Logs the shards that the slot has moved without.
-    fn tell_losses(&self, lost: &BTreeSet<ExtentId>, here: &BTreeMap<ExtentId, ListedShard>) {
+    fn report_losses(&self, lost: &BTreeSet<ExtentId>, here: &BTreeMap<ExtentId, ListedShard>) {
         for extent in losses(lost, here, |extent| self.incoming.is_unneeded(extent)) {
             metrics::counter!("ashlar_move_lost_shards_total").increment(1);
             tracing::warn!(%extent, slot = self.step.slot.0, "cannot rebuild shard: too few shards of the extent remain");

@@ -229,7 +229,7 @@ impl Disks {
             },
             Err(error) => Place::out(known, error.to_string()),
         };
-        tell(dir, known, &place);
+        log_state(dir, known, &place);
         places.insert(dir.to_owned(), place);
         self.publish(&places);
         unwanted
@@ -329,7 +329,7 @@ impl Disks {
                 continue;
             }
             let before = std::mem::replace(place, Place::copy(disk, why));
-            tell(other, Some(disk), place);
+            log_state(other, Some(disk), place);
             if let Place::Open(open) = before {
                 unwanted.push(open);
             }
@@ -372,7 +372,7 @@ fn same_disk(disk: DiskId, first: &Path, second: &Path) -> String {
     format!("{first} and {second} are the same disk, {disk}: one is a copy; start without it")
 }
 
-fn tell(dir: &Path, known: Option<DiskId>, place: &Place) {
+fn log_state(dir: &Path, known: Option<DiskId>, place: &Place) {
     let dir = dir.display();
     match place {
         Place::Out(outage) => {

@@ -36,7 +36,7 @@ struct Writes {
 
 impl Writes {
     /// Whether this entry is equivalent to having none.
-    fn says_nothing(&self) -> bool {
+    fn is_vacant(&self) -> bool {
         self.open.is_empty() && self.newest == Epoch(0) && !self.closed
     }
 }
@@ -89,17 +89,17 @@ impl Gate {
         OpenWrite { gate: self.clone(), at, epoch }
     }
 
-    /// Waits until no write under an older epoch is open, and aborts those that outlast `patience`.
+    /// Waits until no write under an older epoch is open, and aborts those that outlast `max_wait`.
     /// The node must already have this epoch, so that no such write is accepted later.
     pub(crate) async fn settle(
         &self,
         clock: &(dyn Clock + 'static),
         at: SlotPlace,
         epoch: Epoch,
-        patience: Duration,
+        max_wait: Duration,
     ) {
         let is_settled = || self.oldest(at).is_none_or(|oldest| oldest >= epoch);
-        if clock.timeout(patience, until(&self.changed, is_settled)).await.is_err() {
+        if clock.timeout(max_wait, until(&self.changed, is_settled)).await.is_err() {
             self.change(at, |writes| writes.broken_below = writes.broken_below.max(epoch));
             self.broken.notify_waiters();
             until(&self.changed, is_settled).await;
@@ -133,7 +133,7 @@ impl Gate {
         let mut slots = self.slots();
         if let Some(writes) = slots.get_mut(&at) {
             change(writes);
-            if writes.says_nothing() {
+            if writes.is_vacant() {
                 slots.remove(&at);
             }
         }

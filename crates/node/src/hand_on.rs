@@ -37,7 +37,7 @@ const HANDED_AT_ONCE: usize = 4;
 /// The size of one verified read.
 const PIECE_BYTES: u64 = 256 << 10;
 /// How long to wait for a moment without open writes to the slot.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// The redirects from one disk before the backoff starts. Few more slots are moving to a disk when
 /// it fails.
@@ -148,7 +148,7 @@ impl DataNode {
                 self.host.clock.sleep(LOOK_EVERY).await;
             }
         };
-        let closed = self.host.clock.timeout(CLOSE_PATIENCE, closing).await;
+        let closed = self.host.clock.timeout(CLOSE_TIMEOUT, closing).await;
         closed.map_err(|_| "timed out waiting for writes to the slot to finish".to_owned())
     }
 
@@ -216,7 +216,7 @@ impl DataNode {
         let content = pieces(self, store, source, (column, home), length, &is_lost);
         let handed = source.hand_shard(path, facts, crc, is_urgent, content).await;
         let is_deleted = handed.is_err()
-            && (self.let_go.has(step.to, key)
+            && (self.pending_garbage.has(step.to, key)
                 || self.query_index(store, store.lookup(key)).await == Ok(None));
         match handed {
             Ok(()) => Ok(extent),
@@ -285,7 +285,7 @@ pub(crate) fn pieces<'a>(
         }
         let mut to = (from + PIECE_BYTES).min(length);
         loop {
-            let read = node.while_it_answers(store, store.read(key, from, to - from)).await;
+            let read = node.unless_hung(store, store.read(key, from, to - from)).await;
             let is_damaged = match read {
                 Some(Ok(bytes)) => return Ok(Some((bytes, to))),
                 Some(Err(deleted @ StoreError::NotFound)) => return Err(io::Error::other(deleted)),

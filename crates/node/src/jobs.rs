@@ -34,9 +34,9 @@ impl DataNode {
     }
 
     fn why_slowed(&self) -> Option<String> {
-        let courtesy = self.courtesy();
-        let mib = courtesy.rate() >> 20;
-        courtesy.yields().then(|| format!("throttled for client traffic: {mib} MiB/s per disk"))
+        let throttle = self.throttle();
+        let mib = throttle.rate() >> 20;
+        throttle.yields().then(|| format!("throttled for client traffic: {mib} MiB/s per disk"))
     }
 
     /// The verified and remaining bytes of the current pass, summed over all disks.

@@ -209,7 +209,7 @@ impl DataNode {
     ) -> Result<(), CopyError> {
         let left = self.departures.of(at).filter(|_| !bug!("back-with-what-was-deleted"));
         let Some(epoch) = left else { return Ok(()) };
-        let is_spared = source.spares().await.map_err(CopyError::NotTold)?;
+        let is_spared = source.spares().await.map_err(CopyError::NotSafeToDelete)?;
         let stays = |(meta, crc): &(ShardMeta, u32)| {
             let at_home = wanted.get(&meta.key.extent).filter(|wanted| wanted.is_at_home);
             at_home.map_or(is_spared, |wanted| wanted.shard.crc == *crc)

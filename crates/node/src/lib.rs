@@ -16,7 +16,6 @@ mod census;
 mod collect;
 mod copy;
 mod copy_window;
-mod courtesy;
 mod departures;
 mod disk_order;
 mod disks;
@@ -36,6 +35,7 @@ mod salvage;
 mod scrub;
 mod service;
 mod shards;
+mod throttle;
 mod waits;
 mod wanted;
 

@@ -9,12 +9,12 @@ use ashlar_types::{LISTED_SHARDS_MAX, ListShards, ListedShard, ShardsListed, bug
 use std::time::Duration;
 
 /// How long a listing waits for the map and for open writes.
-const ACKNOWLEDGE_PATIENCE: Duration = Duration::from_secs(10);
+const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long writes under an older epoch may continue before they are aborted.
-const OPEN_WRITES_PATIENCE: Duration = Duration::from_secs(5);
+const OPEN_WRITES_TIMEOUT: Duration = Duration::from_secs(5);
 /// A write that waits for a frame or for space cannot be aborted, so those waits must end first.
 const _: () = assert!(
-    BEGIN_PATIENCE.as_millis() + ROOM_PATIENCE.as_millis() < OPEN_WRITES_PATIENCE.as_millis()
+    BEGIN_PATIENCE.as_millis() + ROOM_PATIENCE.as_millis() < OPEN_WRITES_TIMEOUT.as_millis()
 );
 
 impl DataNode {
@@ -38,7 +38,7 @@ impl DataNode {
         // After the first page, no write under an older epoch can arrive.
         if ask.after.is_none() {
             let acknowledged = self.acknowledge(ask);
-            if self.host.clock.timeout(ACKNOWLEDGE_PATIENCE, acknowledged).await.is_err() {
+            if self.host.clock.timeout(ACKNOWLEDGE_TIMEOUT, acknowledged).await.is_err() {
                 return Ok(ShardsListed::NotYet);
             }
         } else if self.pg_epoch(ask.group).is_none_or(|known| known < ask.epoch) {
@@ -54,7 +54,7 @@ impl DataNode {
         }
         let at = SlotPlace { disk: ask.disk, group: ask.group, slot: ask.slot };
         if !bug!("listed-with-open-writes") {
-            self.gate.settle(&*self.host.clock, at, ask.epoch, OPEN_WRITES_PATIENCE).await;
+            self.gate.settle(&*self.host.clock, at, ask.epoch, OPEN_WRITES_TIMEOUT).await;
         }
     }
 
@@ -65,7 +65,7 @@ impl DataNode {
         // would wait until this disk can read or delete it. A check for an empty group still sees
         // it.
         if self.map().groups.get(&ask.group).is_some_and(|group| group.moving.is_some()) {
-            shards.retain(|(meta, _)| !self.let_go.has(ask.disk, meta.key));
+            shards.retain(|(meta, _)| !self.pending_garbage.has(ask.disk, meta.key));
         }
         Ok(ShardsListed::Page { shards: shards.iter().map(listed).collect(), next })
     }

@@ -4,9 +4,8 @@
 //! This module starts and stops the node, adds, removes and monitors disks, and follows the map.
 //! Other modules extend the type with requests, moves and the scrub.
 
-use crate::collect::LetGo;
+use crate::collect::PendingGarbage;
 use crate::copy::IncomingMoves;
-use crate::courtesy::{Courtesy, Waiting};
 use crate::departures::Departures;
 use crate::disks::Disks;
 use crate::gate::{Gate, SlotPlace};
@@ -14,6 +13,7 @@ use crate::locations::{Location, Locations};
 use crate::pace::Pace;
 use crate::scrub::Healing;
 use crate::service::DataService;
+use crate::throttle::{Throttle, Waiting};
 use crate::{DiskCondition, DiskReport, GarbageJudge, Stores, shards};
 use ashlar_host::{DiskUsage, Host, Meter, TaskKind};
 use ashlar_store::{Owner, Reached, Store, StoreConfig, StoreError};
@@ -32,9 +32,9 @@ use tokio::sync::watch;
 
 /// How long startup waits for the disks: twice the crash recovery time of the largest. Slower disks
 /// enter service when they are open.
-const OPEN_PATIENCE: Duration = Duration::from_secs(60);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a disk may take to close. A hung one is recovered at the next start.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval of disk checks and throttle updates.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const VANISHED: &str = "the disk was wiped or unmounted: mount it and restart the node, or replace it (ashlar disk replace)";
@@ -113,13 +113,13 @@ pub struct DataNode {
     is_admitted: watch::Sender<bool>,
     pub(crate) gate: Arc<Gate>,
     pub(crate) incoming: IncomingMoves,
-    pub(crate) let_go: LetGo,
+    pub(crate) pending_garbage: PendingGarbage,
     pub(crate) departures: Departures,
     /// The slots of returned disks whose old shards may be deleted.
     pub(crate) salvaged: Mutex<std::collections::BTreeSet<SlotPlace>>,
     pub(crate) pace: Pace,
     /// Sets the rate of `pace` from client latency.
-    courtesy: Mutex<Courtesy>,
+    throttle: Mutex<Throttle>,
     pub(crate) waiting: Waiting,
     /// The background jobs that are paused.
     pauses: Mutex<Pauses>,
@@ -153,7 +153,7 @@ impl DataNode {
         config: DataConfig,
     ) -> Result<Arc<Self>, DataNodeError> {
         let disks = Arc::new(Disks::default());
-        let courtesy = Courtesy::new(config.move_bytes_per_second);
+        let throttle = Throttle::new(config.move_bytes_per_second);
         let node = Self {
             host,
             config,
@@ -165,11 +165,11 @@ impl DataNode {
             is_admitted: watch::Sender::default(),
             gate: Arc::default(),
             incoming: IncomingMoves::default(),
-            let_go: LetGo::default(),
+            pending_garbage: PendingGarbage::default(),
             departures: Departures::default(),
             salvaged: Mutex::default(),
-            pace: Pace::new(courtesy.rate()),
-            courtesy: Mutex::new(courtesy),
+            pace: Pace::new(throttle.rate()),
+            throttle: Mutex::new(throttle),
             waiting: Waiting::default(),
             pauses: Mutex::default(),
             scrubbed: Mutex::default(),
@@ -181,8 +181,8 @@ impl DataNode {
         for dir in &node.config.disks {
             node.open(dir, node.config.known.get(dir).copied());
         }
-        let patience = node.host.clock.timeout(OPEN_PATIENCE, disks.all_settled()).await;
-        if patience.is_err() {
+        let opened_in_time = node.host.clock.timeout(OPEN_TIMEOUT, disks.all_settled()).await;
+        if opened_in_time.is_err() {
             tracing::warn!("some disks are slow to open; serving the others in the meantime");
         }
         disks.start_ended();
@@ -294,7 +294,7 @@ impl DataNode {
     /// that the disk is no longer needed.
     pub async fn close_disk(&self, disk: DiskId) -> Result<PathBuf, DataNodeError> {
         let (dir, store) = self.disks.take(disk).ok_or(DataNodeError::NoSuchDisk(disk))?;
-        self.let_go.forget_disk(disk);
+        self.pending_garbage.forget_disk(disk);
         self.disks.look();
         if let Some(store) = store {
             close(&self.host, &store).await;
@@ -374,7 +374,7 @@ impl DataNode {
     pub async fn watch_disks(&self) {
         loop {
             self.look_at_disks().await;
-            self.let_clients_go_first();
+            self.update_throttle();
             self.host.clock.tick(LOOK_EVERY).await;
         }
     }
@@ -398,7 +398,7 @@ impl DataNode {
     }
 
     /// Awaits `work`, or returns `None` if the disk hangs.
-    pub(crate) async fn while_it_answers<T>(
+    pub(crate) async fn unless_hung<T>(
         &self,
         store: &Store,
         work: impl Future<Output = T>,
@@ -415,17 +415,17 @@ impl DataNode {
         }
     }
 
-    pub(crate) fn courtesy(&self) -> parking_lot::MutexGuard<'_, Courtesy> {
-        self.courtesy.lock()
+    pub(crate) fn throttle(&self) -> parking_lot::MutexGuard<'_, Throttle> {
+        self.throttle.lock()
     }
 
     /// Updates the rate of moves from the latest client latencies.
-    pub(crate) fn let_clients_go_first(&self) {
-        let mut courtesy = self.courtesy();
-        courtesy.judge(self.waiting.look(), self.pace.has_moved());
-        self.pace.set(courtesy.rate());
+    pub(crate) fn update_throttle(&self) {
+        let mut throttle = self.throttle();
+        throttle.adjust(self.waiting.look(), self.pace.has_moved());
+        self.pace.set(throttle.rate());
         #[expect(clippy::cast_precision_loss, reason = "a gauge is for people")]
-        metrics::gauge!("ashlar_move_limit_bytes").set(courtesy.rate() as f64);
+        metrics::gauge!("ashlar_move_limit_bytes").set(throttle.rate() as f64);
     }
 
     /// Replaces the set of paused jobs.
@@ -577,7 +577,7 @@ fn why_none(reports: &[DiskReport]) -> String {
 }
 
 async fn close(host: &Host, store: &Store) {
-    if host.clock.timeout(CLOSE_PATIENCE, store.close()).await.is_err() {
+    if host.clock.timeout(CLOSE_TIMEOUT, store.close()).await.is_err() {
         tracing::warn!(disk = %store.disk_id(), "disk is not responding and was not closed; it will be recovered at the next start");
     }
 }

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long to wait for a disk. A hung one is reported elsewhere.
-const ADVANCE_PATIENCE: Duration = Duration::from_secs(5);
+const ADVANCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The progress of a node's disks.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ impl DataNode {
             if is_idle || !store.usage().writable {
                 continue;
             }
-            match self.host.clock.timeout(ADVANCE_PATIENCE, store.advance()).await {
+            match self.host.clock.timeout(ADVANCE_TIMEOUT, store.advance()).await {
                 Ok(Ok(now)) => {
                     reached.last.insert(disk, now);
                 }

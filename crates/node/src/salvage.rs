@@ -177,8 +177,7 @@ impl DataNode {
         let store = self.store(disk).ok_or("the disk is out of service")?;
         let (files, used) = (self.host.disk.clone(), store.clone());
         let working = async { self.host.tasks.run_at_disk(move || work(&*files, &used)).await };
-        let result =
-            self.while_it_answers(&store, working).await.ok_or("the disk does not respond")?;
+        let result = self.unless_hung(&store, working).await.ok_or("the disk does not respond")?;
         result.map_err(|error| error.to_string())
     }
 }

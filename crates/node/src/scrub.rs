@@ -125,7 +125,7 @@ impl DataNode {
             } else {
                 self.scrub_step(&store, source).await;
             }
-            tell_progress(&store);
+            report_progress(&store);
             if store.holes_free_space() {
                 store.compact_step(STEP_BYTES).await;
             }
@@ -234,7 +234,7 @@ impl DataNode {
 
 /// Updates a disk's scrub metrics. They change even while the scrub is paused: the age grows, and
 /// readers find damage.
-fn tell_progress(store: &Store) {
+fn report_progress(store: &Store) {
     let (disk, progress) = (store.disk_id().to_string(), store.scrub_progress());
     #[expect(clippy::cast_precision_loss, reason = "a gauge is for people")]
     let damaged = progress.damaged as f64;

@@ -38,8 +38,8 @@ impl DataService {
     fn disks(&self) -> Vec<DiskStatus> {
         let incoming = &self.node.incoming;
         let (work_bytes_per_second, move_per_mille) = {
-            let courtesy = self.node.courtesy();
-            (courtesy.repair_rate(), courtesy.per_mille())
+            let throttle = self.node.throttle();
+            (throttle.repair_rate(), throttle.per_mille())
         };
         let served = |(disk, store): (&DiskId, &Store)| {
             let waiting = incoming.waiting(*disk);
@@ -56,12 +56,12 @@ impl DataService {
         let is_out = |disk: &DiskId| self.node.why_out(*disk).is_some();
         for report in self.node.disk_reports() {
             let out = report.disk.filter(is_out);
-            disks.extend(out.map(|disk| self.status_of_one_that_is_out(disk, &report.dir)));
+            disks.extend(out.map(|disk| self.out_of_service_status(disk, &report.dir)));
         }
         disks
     }
 
-    fn status_of_one_that_is_out(&self, disk: DiskId, dir: &Path) -> DiskStatus {
+    fn out_of_service_status(&self, disk: DiskId, dir: &Path) -> DiskStatus {
         DiskStatus {
             directory: absolute(dir),
             disk: disk.0.to_be_bytes().to_vec().into(),
@@ -132,7 +132,7 @@ impl Data for DataService {
 fn refused(error: &CollectError) -> Status {
     match error {
         CollectError::TooMany(_) => Status::invalid_argument(error.to_string()),
-        CollectError::NotJudged(_) => Status::unavailable(error.to_string()),
+        CollectError::NotConfirmed(_) => Status::unavailable(error.to_string()),
     }
 }
 

@@ -4,8 +4,8 @@
 //! and CRC match the sender's (D1, R12).
 
 use crate::DataNode;
-use crate::courtesy::Awaited;
 use crate::gate::{OpenWrite, SlotPlace};
+use crate::throttle::Awaited;
 use ashlar_host::{Clock, Monotonic, PaceLimits};
 use ashlar_store::{SMALL_SHARD_BYTES_END, ShardKey, ShardMeta, ShardReader, Store, StoreError};
 use ashlar_types::{CELL_BYTES_MAX, EXTENT_BYTES_MAX, Epoch, Profile, bug};
@@ -82,7 +82,7 @@ async fn put(
     let at = SlotPlace { disk: path.disk, group: facts.pg, slot: path.slot };
     // Until this write ends, the acknowledgement of a newer epoch waits for it.
     let open = Arc::new(node.gate.enter(at, facts.pg_epoch).await);
-    judge(&node, at, &facts, &head.headers)?;
+    validate(&node, at, &facts, &head.headers)?;
     open.accept();
     let expected = crc_of(&head.headers)?;
     let meta = ShardMeta {
@@ -94,8 +94,8 @@ async fn put(
         length: facts.length,
         created_ms: node.host.clock.wall_ms(),
     };
-    let patience = stripe_patience(facts.profile);
-    let incoming = Incoming::new(node.host.clock.clone(), patience, body, expected, open);
+    let idle_timeout = stripe_timeout(facts.profile);
+    let incoming = Incoming::new(node.host.clock.clone(), idle_timeout, body, expected, open);
     // The declared length decides the class, even if the shard ends early.
     let Stored { crc, length, came } = if facts.length < SMALL_SHARD_BYTES_END {
         put_small(&store, meta, incoming).await?
@@ -120,7 +120,7 @@ fn store(node: &DataNode, path: &ShardPath) -> Result<Store, Refused> {
 }
 
 /// Validates a PUT before its body is read.
-fn judge(
+fn validate(
     node: &DataNode,
     at: SlotPlace,
     facts: &ShardFacts,
@@ -232,11 +232,11 @@ async fn put_large(
 
 /// The idle timeout within a cell. The gateway has the whole cell, so a pause means that it has
 /// probably died. Meanwhile the partial cell holds one of the disk's shared frames.
-const CELL_PATIENCE: Duration = Duration::from_secs(30);
+const CELL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The idle timeout between cells, when the write holds a reservation but no frame. It allows for
 /// the slowest client that a gateway serves to send a whole stripe.
-fn stripe_patience(profile: Profile) -> Duration {
+fn stripe_timeout(profile: Profile) -> Duration {
     let client = PaceLimits::default();
     let stripe_bytes = u64::from(profile.data) * u64::from(CELL_BYTES_MAX);
     client.stall + client.grace + Duration::from_secs(stripe_bytes / client.rate_min)
@@ -245,8 +245,8 @@ fn stripe_patience(profile: Profile) -> Duration {
 /// The body of a PUT, and the checksum it came with.
 struct Incoming {
     clock: Arc<dyn Clock>,
-    /// See [`stripe_patience`].
-    stripe_patience: Duration,
+    /// See [`stripe_timeout`].
+    stripe_timeout: Duration,
     body: Body,
     /// The bytes received.
     received: u64,
@@ -258,34 +258,34 @@ struct Incoming {
 impl Incoming {
     fn new(
         clock: Arc<dyn Clock>,
-        stripe_patience: Duration,
+        stripe_timeout: Duration,
         body: Body,
         expected: Option<u32>,
         open: Arc<OpenWrite>,
     ) -> Self {
-        Self { clock, stripe_patience, body, received: 0, expected, in_trailer: false, open }
+        Self { clock, stripe_timeout, body, received: 0, expected, in_trailer: false, open }
     }
 
     /// The current idle timeout.
-    fn patience(&self) -> Duration {
+    fn idle_timeout(&self) -> Duration {
         // With the checksum in the header, the sender has the whole shard and waits for no client.
         let is_whole = self.expected.is_some();
         let is_between_cells = self.received.is_multiple_of(u64::from(CELL_BYTES_MAX));
-        if is_between_cells && !is_whole { self.stripe_patience } else { CELL_PATIENCE }
+        if is_between_cells && !is_whole { self.stripe_timeout } else { CELL_TIMEOUT }
     }
 
     /// The next bytes, or `None` at the end. Fails on a timeout, or if a newer epoch aborts the
     /// write.
     async fn next(&mut self) -> Result<Option<Bytes>, Refused> {
-        let patience = self.patience();
+        let idle_timeout = self.idle_timeout();
         let late = |_| {
-            let seconds = patience.as_secs();
+            let seconds = idle_timeout.as_secs();
             Refused(ShardRefusal::BadBody, format!("no request data received for {seconds} s"))
         };
         loop {
             let came = tokio::select! {
                 biased;
-                came = self.clock.timeout(patience, self.body.frame()) => came,
+                came = self.clock.timeout(idle_timeout, self.body.frame()) => came,
                 () = self.open.broken_off() => {
                     let text = "the placement group's epoch changed during the write".to_owned();
                     return Err(Refused(ShardRefusal::StaleEpoch, text));

@@ -448,7 +448,7 @@ async fn moves_yield_to_the_reads_of_clients_and_not_to_their_own() {
             let answer = fixture.send(read.body(Body::empty()).unwrap()).await;
             assert_eq!(answer.status(), StatusCode::OK);
         }
-        node.let_clients_go_first();
+        node.update_throttle();
         let reply = service.ping(tonic::Request::new(PingRequest::default())).await.unwrap();
         let disk = &reply.get_ref().disks[0];
         (disk.move_bytes_per_second, disk.work_bytes_per_second, disk.move_per_mille)
