@@ -43,7 +43,7 @@ impl DisksReached {
 
 impl DataNode {
     /// Advances the disks with writes since the previous call. Call it about once a minute. Returns
-    /// whether [`DisksReached::due`] has changed.
+    /// whether [`DisksReached::due()`] has changed.
     pub async fn advance_disks(&self, reached: &mut DisksReached) -> bool {
         let before = reached.due.clone();
         let stores = self.stores();
