@@ -2,6 +2,7 @@
 
 use crate::{Auth, Freshness};
 use ashlar_client::{Failure, PreloadCursor};
+use ashlar_host::Backoff;
 use std::time::Duration;
 
 /// The time between two pages of buckets. It bounds the rate at which a gateway fetches settings.
@@ -12,6 +13,7 @@ impl Auth {
     /// Keeps a session open, and buckets and their settings cached, until dropped.
     pub async fn preload(self) {
         let (mut cursor, mut pause) = (PreloadCursor::default(), RETRY_PAUSE);
+        let mut backoff = Backoff::new(2 * RETRY_PAUSE, PAGE_INTERVAL);
         loop {
             self.host().clock.sleep(pause).await;
             if self.freshness() != Freshness::Leased {
@@ -21,7 +23,7 @@ impl Auth {
                 Ok(()) => PAGE_INTERVAL,
                 Err(error) => {
                     tracing::debug!(%error, "cannot preload buckets");
-                    (pause * 2).min(PAGE_INTERVAL)
+                    pause.max(backoff.fail())
                 }
             };
         }

@@ -6,6 +6,7 @@
 //! be named; the lint fence (`.clippy.toml`) keeps it so.
 
 mod accepted;
+mod backoff;
 mod clock;
 mod descriptors;
 mod device;
@@ -29,6 +30,7 @@ mod sim_disk;
 mod tasks;
 mod turns;
 
+pub use backoff::Backoff;
 pub use clock::{Clock, Elapsed, Monotonic, RealClock};
 pub use descriptors::port_share;
 pub use disk::{Disk, DiskUsage, File, OpenMode, RealDisk};

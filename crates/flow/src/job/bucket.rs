@@ -14,6 +14,7 @@ use anyhow::{Context, Result, ensure};
 use ashlar_api::migration::{Finding, Phase, Stage};
 use ashlar_client::Failure;
 use ashlar_gateway::GatewayConfig;
+use ashlar_host::Backoff;
 use ashlar_types::access::PublicAccessBlock;
 use ashlar_types::migration::{MigrationId, Mode, Phase as RangePhase};
 use ashlar_types::{Bucket, BucketName, BucketSetting, Refusal, SettingChange, Versioning};
@@ -21,8 +22,7 @@ use replace::Recreated;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(15);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
 /// The least time between two copy passes. With many buckets it is one second for each.
 const REST_SECONDS_MIN: u64 = 10;
 const KEYS_PER_STEP: usize = 200;
@@ -70,7 +70,7 @@ impl<'a> BucketTask<'a> {
             has_fresh_settings: false,
             has_confirmed_mode: false,
         };
-        let (clock, mut delay) = (&run.context.host.clock, RETRY_MIN);
+        let (clock, mut backoff) = (&run.context.host.clock, BACKOFF);
         while let Some(action) = task.next_action() {
             if run.is_paused && matches!(action, Action::Page(_)) {
                 return std::future::pending().await;
@@ -83,11 +83,10 @@ impl<'a> BucketTask<'a> {
             task.record(result).await?;
             drop(turn);
             if task.state.error.is_some() {
-                clock.sleep(delay).await;
-                delay = RETRY_MAX.min(2 * delay);
+                clock.sleep(backoff.fail()).await;
                 continue;
             }
-            delay = RETRY_MIN;
+            backoff.reset();
             if run.job.phase == Phase::Copying && task.state.passes > passes {
                 let seconds = REST_SECONDS_MIN.max(run.job.buckets.len() as u64);
                 clock.sleep(Duration::from_secs(seconds)).await;

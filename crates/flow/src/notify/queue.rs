@@ -1,7 +1,7 @@
 //! The streams that one target has to read, and how far it has acknowledged each. The events themselves stay in the ranges.
 
 use super::ranges::Stream;
-use ashlar_host::Monotonic;
+use ashlar_host::{Backoff, Monotonic};
 use ashlar_types::notification::{ConsumerStatus, Deliverable, EventId, Matched, Undelivered};
 use ashlar_types::{BucketName, Generation, bug};
 use parking_lot::Mutex;
@@ -10,8 +10,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(100);
-pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), BACKOFF_MAX);
 /// An event counts as refused once it has failed so often, and the target has accepted a later one, or any meanwhile.
 const FAILURES_MAX: u32 = 3;
 
@@ -52,7 +52,7 @@ pub(super) struct Place {
     /// How often the stream was found behind.
     marks: u64,
     /// Set while no attempt succeeds.
-    backoff: Option<Duration>,
+    backoff: Option<Backoff>,
     attempt: Attempt,
 }
 
@@ -154,8 +154,10 @@ impl Queue {
         if has_succeeded || next.is_none() {
             place.backoff = None;
         } else if has_failed {
-            place.backoff =
-                Some(place.backoff.map_or(BACKOFF_MIN, |last| BACKOFF_MAX.min(last * 2)));
+            match &mut place.backoff {
+                Some(backoff) => _ = backoff.fail(),
+                None => place.backoff = Some(BACKOFF),
+            }
         }
         let mut streams = self.streams.lock();
         let Some(progress) = streams.get_mut(&place.stream) else { return };
@@ -163,7 +165,7 @@ impl Queue {
             progress.marks_read = place.marks;
         }
         progress.retry_at = match next {
-            Some(_) if has_failed => Some(now + place.backoff.unwrap_or(BACKOFF_MIN)),
+            Some(_) if has_failed => Some(now + place.backoff.unwrap_or(BACKOFF).delay()),
             Some(_) if !has_succeeded => progress.retry_at,
             _ => None,
         };
@@ -267,7 +269,7 @@ impl Place {
 
     /// Whether probes have failed for so long that they are rare.
     pub(super) fn is_stalled(&self) -> bool {
-        self.backoff == Some(BACKOFF_MAX)
+        self.backoff.is_some_and(|backoff| backoff.delay() == BACKOFF_MAX)
     }
 
     /// The events that may be sent at once: the oldest unacknowledged one of each key, unless it has to be kept.

@@ -3,11 +3,11 @@
 //! Each stream is probed with one event, of each key in turn. A success or a user's request starts a sweep over its keys.
 
 use super::delivery::{Delivery, FAILED_ROUND_PAUSE, ROUND_TIME};
-use super::queue::{BACKOFF_MAX, BACKOFF_MIN};
+use super::queue::BACKOFF;
 use super::ranges::Stream;
 use super::sink::Sink;
 use anyhow::Result;
-use ashlar_host::Monotonic;
+use ashlar_host::{Backoff, Monotonic};
 use ashlar_types::notification::{ConsumerOp, EventId, KeptEvent, KeptPage};
 use ashlar_types::{BucketName, Generation};
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ struct Retry {
     /// The next key. A read always starts at the oldest event of a key.
     from: Vec<u8>,
     is_sweep: bool,
-    backoff: Duration,
+    backoff: Backoff,
     due: Monotonic,
 }
 
@@ -54,8 +54,7 @@ impl Delivery {
                     retry.due = clock.now();
                     continue;
                 }
-                retry.due = clock.now() + retry.backoff;
-                retry.backoff = BACKOFF_MAX.min(retry.backoff * 2);
+                retry.due = clock.now() + retry.backoff.fail();
             }
             clock.sleep(FAILED_ROUND_PAUSE).await;
         }
@@ -68,7 +67,7 @@ impl Delivery {
     ) -> BTreeMap<Stream, Retry> {
         let mut retries = BTreeMap::new();
         for (stream, bucket, is_sweep) in self.queue.take_retries() {
-            let new = Retry { bucket, from: Vec::new(), is_sweep, backoff: BACKOFF_MIN, due };
+            let new = Retry { bucket, from: Vec::new(), is_sweep, backoff: BACKOFF, due };
             retries.insert(stream, earlier.remove(&stream).filter(|_| !is_sweep).unwrap_or(new));
         }
         retries
@@ -93,7 +92,7 @@ impl Delivery {
                 .increment(outcome.delivered.len() as u64);
             let (target, events) = (self.name.name.clone(), outcome.delivered);
             self.ranges.execute(stream, ConsumerOp::Release { target, events }).await?;
-            (retry.is_sweep, retry.backoff) = (true, BACKOFF_MIN);
+            (retry.is_sweep, retry.backoff) = (true, BACKOFF);
         }
         retry.from = outcome.next_key;
         if !outcome.refusals.is_empty() {

@@ -2,14 +2,14 @@
 //!
 //! An item is never sent twice at the same time, which keeps the requests for one key of a mirror in order.
 
-use ashlar_host::Monotonic;
+use ashlar_host::{Backoff, Monotonic};
 use ashlar_types::replication::{Item, Lane, QueueEntry};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
-const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), PAUSE_MAX);
 
 #[derive(Default)]
 pub(super) struct Window {
@@ -20,7 +20,8 @@ pub(super) struct Window {
     in_flight: BTreeMap<(Vec<u8>, Item), Flight>,
     /// For each lane, a request for an entry below this may still arrive at the destination.
     doubtful: [u64; 3],
-    pause: Duration,
+    /// Set while the destination fails.
+    backoff: Option<Backoff>,
     paused_until: Monotonic,
 }
 
@@ -85,13 +86,12 @@ impl Window {
     /// After an error of the whole destination. The errors of requests that were already in flight do not lengthen the pause.
     pub(super) fn back_off(&mut self, now: Monotonic) {
         if now >= self.paused_until {
-            self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
-            self.paused_until = now + self.pause;
+            self.paused_until = now + self.backoff.get_or_insert(BACKOFF).fail();
         }
     }
 
     pub(super) fn succeed(&mut self) {
-        self.pause = Duration::ZERO;
+        self.backoff = None;
     }
 
     pub(super) fn is_paused(&self, now: Monotonic) -> bool {
@@ -101,7 +101,7 @@ impl Window {
     /// While the destination fails, only one page is in flight, unless that takes long.
     pub(super) fn may_send(&self, now: Monotonic) -> bool {
         !self.is_paused(now)
-            && (self.pause.is_zero() || self.is_empty() || now >= self.paused_until + PAUSE_MAX)
+            && (self.backoff.is_none() || self.is_empty() || now >= self.paused_until + PAUSE_MAX)
     }
 }
 

@@ -7,7 +7,7 @@ use super::route::{Route, SILENT_AFTER};
 use super::{Class, Dialer, Peer};
 use crate::stream::InternalStream;
 use crate::tunnel::{self, Members};
-use ashlar_host::{Connection, TaskKind};
+use ashlar_host::{Backoff, Connection, TaskKind};
 use axum::Router;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -162,16 +162,17 @@ impl Dialer {
     async fn maintain_relay(&self, address: &str, search: &Notify) -> std::convert::Infallible {
         let clock = &self.0.host.clock;
         clock.sleep(SILENT_AFTER).await;
-        let mut pause = INTERVAL;
+        let mut backoff = Backoff::new(2 * INTERVAL, BACKOFF_MAX);
         loop {
             let route = self.peer(address).route.clone();
-            match clock.timeout(PROBE_TIMEOUT, self.find_relay(address, &route)).await {
+            let pause = match clock.timeout(PROBE_TIMEOUT, self.find_relay(address, &route)).await {
                 Ok(Some(relay)) => {
                     self.switch_to_relay(address, &route, relay).await;
-                    pause = INTERVAL;
+                    backoff.reset();
+                    INTERVAL
                 }
-                Ok(None) | Err(_) => pause = (pause * 2).min(BACKOFF_MAX),
-            }
+                Ok(None) | Err(_) => backoff.fail(),
+            };
             clock.sleep(pause).await;
             search.notified().await;
         }
