@@ -189,13 +189,13 @@ async fn node(State(state): State<AdminState>) -> Json<NodeFacts> {
 }
 
 #[derive(Deserialize)]
-struct HistoryWish {
+struct SeriesQuery {
     series: String,
     from_ms: Option<u64>,
     to_ms: Option<u64>,
 }
 
-async fn history(State(state): State<AdminState>, Query(wish): Query<HistoryWish>) -> Response {
+async fn history(State(state): State<AdminState>, Query(wish): Query<SeriesQuery>) -> Response {
     if !MAIN_SERIES.contains(&wish.series.as_str()) {
         let known = json!({ "error": "no such series", "series": MAIN_SERIES });
         return (StatusCode::NOT_FOUND, Json(known)).into_response();

@@ -23,7 +23,7 @@ impl Auth {
 
     pub(crate) fn note_key_use(&self, id: &str) {
         let now_ms = self.0.host.clock.wall_ms();
-        let directory = &self.0.mirror.read().directory;
+        let directory = &self.0.local.read().directory;
         let is_recent = |known: &KeyUse| now_ms < known.used_ms.saturating_add(RESOLUTION_MS);
         if !directory.get(id).is_some_and(is_recent) && directory.get::<AccessKey>(id).is_some() {
             self.0.used_keys.lock().insert(id.to_owned(), now_ms);

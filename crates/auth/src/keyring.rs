@@ -153,7 +153,7 @@ impl Auth {
         Ok(missing)
     }
 
-    /// Another node may use a new key version before this node's mirror has it.
+    /// Another node may use a new key version before this node's local copy has it.
     pub(crate) async fn find_or_catch_up<T>(
         &self,
         find: impl Fn(&Directory) -> Option<T>,

@@ -1,11 +1,11 @@
-//! How far a node may trust its mirror.
+//! How far a node may trust its local copy.
 
 use ashlar_host::{Clock, Monotonic};
 use ashlar_types::bug;
 use ashlar_types::journal::LEASE;
 use std::time::Duration;
 
-/// The state of a node's mirror.
+/// The state of a node's local copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
     /// It has every acknowledged change.

@@ -1,6 +1,6 @@
 //! Accounts, users and access keys as a node sees them.
 //!
-//! [`Auth`] mirrors the identities of the root range and caches bucket settings, so that a request is
+//! [`Auth`] keeps a local copy of the identities of the root range and caches bucket settings, so that a request is
 //! authenticated and authorised without an RPC. `docs/internals/identities.md` describes the protocol.
 
 mod builtin;
@@ -8,10 +8,10 @@ mod cache;
 mod callers;
 mod directory;
 mod federated;
+mod follower;
 mod key_use;
 mod keyring;
 mod lease;
-mod mirror;
 mod object_keys;
 mod operator;
 mod preload;
@@ -34,7 +34,7 @@ pub use update::Changes;
 use ashlar_client::Client;
 use ashlar_host::{Host, KeyedSemaphore};
 use ashlar_s3::SecretKey;
-use mirror::Mirror;
+use follower::LocalCopy;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -50,7 +50,7 @@ pub struct AuthConfig {
     pub access_key: String,
     /// Its secret.
     pub secret_key: SecretKey,
-    /// How long the node serves from its mirror after its lease has ended.
+    /// How long the node serves from its local copy after its lease has ended.
     pub grace: Duration,
 }
 
@@ -72,7 +72,7 @@ struct Shared {
     /// See [`Auth::with_rotated_key`].
     rotated_ms: u64,
     is_adding_targets: AtomicBool,
-    mirror: RwLock<Mirror>,
+    local: RwLock<LocalCopy>,
     reloading: tokio::sync::Mutex<()>,
     updating: tokio::sync::Mutex<()>,
     updating_accounts: KeyedSemaphore,
@@ -93,7 +93,7 @@ impl Auth {
         self.0.is_adding_targets.store(is_adding, Ordering::Release);
     }
 
-    /// Creates an empty mirror. The caller must run [`Auth::follow`] and [`Auth::record_key_use`].
+    /// Creates an empty local copy. The caller must run [`Auth::follow`] and [`Auth::record_key_use`].
     pub fn new(
         host: &Host,
         client: Client,
@@ -122,7 +122,7 @@ impl Auth {
                 proposed_master_key: OnceLock::new(),
                 config,
                 rotated_ms,
-                mirror: RwLock::new(Mirror::new(directory)),
+                local: RwLock::new(LocalCopy::new(directory)),
                 reloading: tokio::sync::Mutex::default(),
                 updating: tokio::sync::Mutex::default(),
                 updating_accounts: KeyedSemaphore::new(1),

@@ -31,7 +31,7 @@ impl Auth {
 
     async fn preload_page(&self, cursor: &mut PreloadCursor) -> Result<(), Failure> {
         for bucket in self.client().preload(cursor).await? {
-            if self.0.mirror.read().settings.is_nearly_full() {
+            if self.0.local.read().settings.is_nearly_full() {
                 break;
             }
             match self.bucket_settings(&bucket).await {

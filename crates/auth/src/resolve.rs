@@ -3,7 +3,7 @@
 use crate::cache::PARSED_FACTOR;
 use crate::callers::public_account;
 use crate::directory::Index;
-use crate::mirror::ROOT_WAIT;
+use crate::follower::ROOT_WAIT;
 use crate::{Auth, Directory};
 use ashlar_client::Failure;
 use ashlar_s3::access::{self, AccountRef, Caller, Identities};
@@ -51,7 +51,7 @@ impl Identities for Auth {
     }
 
     fn account(&self, by: AccountRef<'_>) -> Option<access::Account> {
-        let directory = &self.0.mirror.read().directory;
+        let directory = &self.0.local.read().directory;
         let account = match by {
             AccountRef::Id(id) => directory.get(id),
             AccountRef::CanonicalId(id) => directory.find(Index::CanonicalId, "", Some(id)).next(),
@@ -104,7 +104,7 @@ impl Auth {
         access_key: &str,
         token: Option<&str>,
     ) -> S3Result<(SecretKey, Arc<Caller>)> {
-        let cached = self.0.mirror.read().credentials.get(access_key);
+        let cached = self.0.local.read().credentials.get(access_key);
         let resolved = match cached.filter(|cached| cached.token.as_deref() == token) {
             Some(cached) => cached,
             None => Box::pin(self.resolve_uncached(access_key, token)).await?,
@@ -131,7 +131,7 @@ impl Auth {
             Some(token) => self.resolve_session(&directory, access_key, token).await?,
             None => self.resolve_key(&directory, access_key).await?,
         });
-        let credentials = &mut self.0.mirror.write().credentials;
+        let credentials = &mut self.0.local.write().credentials;
         credentials.fill(
             access_key.to_owned(),
             Arc::clone(&resolved),

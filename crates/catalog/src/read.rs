@@ -12,7 +12,7 @@ use crate::row::{
     PartRow, ResultRow, SplitRow, UploadRow, UploadStateRow, UsageRow, VersionRow,
 };
 use crate::txn::{Source, Txn};
-use crate::{CatalogError, KeySpan, View, attributes, descriptor_in, inventory};
+use crate::{CatalogError, KeySpan, View, attributes, descriptor_in, references};
 use ashlar_types::history::{HistoryAnswer, HistoryQuery, Past};
 use ashlar_types::migration::{MigrationAnswer, MigrationQuery, Phase};
 use ashlar_types::search::{SearchPage, SearchQuery};
@@ -234,7 +234,7 @@ impl<'a> RangeReader<'a> {
             RangeQuery::Inventory { after, limit } => {
                 let version = self.head()?.apply_version;
                 let asked = (after.as_ref(), *limit);
-                Ok(inventory::page(&self.txn, &self.descriptor, version, asked)?)
+                Ok(references::page(&self.txn, &self.descriptor, version, asked)?)
             }
             RangeQuery::StorageClasses(owners) => {
                 owners.first().map_or(Ok(()), |first| self.inside(first.at()))?;

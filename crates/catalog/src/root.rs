@@ -111,7 +111,7 @@ pub struct Root {
     replicas_hash: u128,
     /// The same for the rows of the cluster map.
     map_hash: u128,
-    history: topology::History,
+    recent_changes: topology::RecentChanges,
 }
 
 type Judged = Result<RootOutcome, RootRefusal>;

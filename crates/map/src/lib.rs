@@ -1,4 +1,4 @@
-//! Engines of the ordered map on which a catalog stands, and the node's local history.
+//! Engines of the ordered map on which a catalog stands, and the node's log of metrics and events.
 //!
 //! fjall by default, sled by configuration, an in-memory twin for simulations; each in one file, all under one
 //! conformance suite ([`conformance`]). Whatever the engine, the map is a volatile view: the log is the truth.
@@ -6,22 +6,22 @@
 mod conformance;
 pub mod crash;
 mod dead_rows;
-mod history;
 mod memory;
+mod metrics_log;
 mod on_fjall;
 mod on_journal;
 mod on_sled;
 mod overlay;
 mod sled_guard;
-mod snapshots;
 mod stall;
 mod value_log;
+mod versioned;
 mod watched;
 
 pub use conformance::conformance;
 pub use dead_rows::TIDY_PERIOD;
-pub use history::{Event, History, Point};
 pub use memory::MemMap;
+pub use metrics_log::{Event, History, Point};
 pub use stall::StallTimer;
 pub use watched::watched;
 

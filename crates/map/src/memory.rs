@@ -2,7 +2,7 @@
 //!
 //! It forgets at a cut what was written since the last sync, as the worst disk would.
 
-use crate::snapshots::{Row, Rows, Snapshots};
+use crate::versioned::{Row, Rows, Versioned};
 use ashlar_catalog::{MapError, OrderedMap, View, Writes};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 /// An ordered map in memory. The state of the last sync is held like a view, and so a cut can go back to it.
 pub struct MemMap {
-    map: Snapshots<Memory>,
+    map: Versioned<Memory>,
     synced: Mutex<u64>,
 }
 
@@ -29,7 +29,7 @@ impl std::fmt::Debug for MemMap {
 
 impl Default for MemMap {
     fn default() -> Self {
-        let map = Snapshots::new(Memory::default());
+        let map = Versioned::new(Memory::default());
         let synced = Mutex::new(map.alone().overlay.hold());
         Self { map, synced }
     }

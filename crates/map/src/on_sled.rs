@@ -1,12 +1,12 @@
 //! sled as an ordered map.
 //!
-//! sled has batches and no snapshots: these are made beside it ([`crate::snapshots`]). Its flush is `sync_file_range`
+//! sled has batches and no snapshots: these are made beside it ([`crate::versioned`]). Its flush is `sync_file_range`
 //! without fsync, and lost acknowledged data in power cuts when it was trusted: so an own fsync of its file follows each
 //! flush. After an unclean stop the directory is thrown away and rebuilt ([`crate::Engine::must_be_clean`]).
 
 use crate::is_loss;
 use crate::sled_guard::CloseGuard;
-use crate::snapshots::{Row, Rows, Snapshots};
+use crate::versioned::{Row, Rows, Versioned};
 use ashlar_catalog::{MapError, OrderedMap, View, Writes};
 use ashlar_host::{Disk, OpenMode, RealDisk};
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 const CACHE_BYTES: u64 = 32 << 20;
 
 pub(crate) struct SledMap {
-    map: Snapshots<Tree>,
+    map: Versioned<Tree>,
     tree: sled::Tree,
     dir: PathBuf,
 }
@@ -51,7 +51,7 @@ impl SledMap {
             Ok(Tree { _guard: CloseGuard::new(&db, dir)?, rows: db.open_tree("rows")? })
         };
         let tree = open().map_err(|error| failed(&error))?;
-        Ok(Self { tree: tree.rows.clone(), map: Snapshots::new(tree), dir: dir.to_owned() })
+        Ok(Self { tree: tree.rows.clone(), map: Versioned::new(tree), dir: dir.to_owned() })
     }
 
     fn sync_files(&self) -> std::io::Result<()> {

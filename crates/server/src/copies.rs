@@ -75,9 +75,9 @@ impl Copies {
     /// Points `config.dir` at a current copy, and makes `host` write to all of them.
     pub(crate) async fn locate(host: &mut Host, config: &mut NodeConfig) -> Result<Located> {
         let (own, configured) = (host.clone(), config.clone());
-        let (set, mirrors) =
+        let (set, secondaries) =
             match host.tasks.run_blocking(move || start::open(&own, &configured)).await? {
-                Opened::Ready(set, mirrors) => (set, mirrors),
+                Opened::Ready(set, secondaries) => (set, secondaries),
                 Opened::LogLost(files) => return Ok(Located::LogLost(files)),
             };
         let balancer = Balancer {
@@ -85,7 +85,7 @@ impl Copies {
             home: layout::absolute(&config.dir),
             reserve_bytes: config.meta.reserve_bytes,
             assumes_separate_devices: config.data.assume_separate_devices,
-            mirrors,
+            secondaries,
             failed: BTreeMap::new(),
             devices: devices::DeviceCache::default(),
         };

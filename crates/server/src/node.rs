@@ -294,7 +294,7 @@ impl RunningNode {
         &self.client
     }
 
-    /// Its mirror of the cluster's identities.
+    /// Its local copy of the cluster's identities.
     pub fn auth(&self) -> &Auth {
         &self.auth
     }

@@ -34,9 +34,13 @@ struct Backlog {
 
 impl UsageReporter {
     pub(crate) fn new(auth: &Auth, node: NodeId, incarnation: u64) -> Self {
-        let mirror = auth.clone();
+        let identities = auth.clone();
         let meters = Meters::new(Arc::clone(&auth.host().clock), move |id| {
-            mirror.last_known().get::<Account>(id).map(|account| account.limits).unwrap_or_default()
+            identities
+                .last_known()
+                .get::<Account>(id)
+                .map(|account| account.limits)
+                .unwrap_or_default()
         });
         let number = ReportNumber { incarnation, sequence: 0 };
         let backlog = Backlog { number, sent: UsageRows::new(), unsent: UsageRows::new() };

@@ -1,4 +1,4 @@
-//! The protocol by which nodes mirror identities and invalidate cached bucket settings.
+//! The protocol by which nodes copy identities and invalidate cached bucket settings.
 //!
 //! The root numbers every such change with a *revision* and keeps the latest in a journal. See
 //! `docs/internals/identities.md`.
@@ -160,7 +160,7 @@ pub enum JournalAnswer {
 /// The entry of each changed bucket, or `None` for a deleted one.
 pub type BucketChanges = BTreeMap<BucketId, Option<BucketEntry>>;
 
-/// What nodes mirror of a bucket.
+/// The part of a bucket of which every node keeps a copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct BucketEntry {

@@ -92,7 +92,7 @@ impl Root {
         }
     }
 
-    /// Tells nodes to update their mirror of a bucket. Its cached settings stay valid.
+    /// Tells nodes to update their copy of a bucket. Its cached settings stay valid.
     pub(super) fn journal_bucket_row(&mut self, txn: &mut Txn<'_>, bucket: BucketId) {
         if self.versions.root >= SCALE_VERSIONS.root {
             self.identities.append(txn, Changed::BucketRow(bucket));
@@ -188,7 +188,7 @@ impl Root {
         access.session_epoch = access.session_epoch.saturating_add(lost);
         access.root_key = access.root_key.filter(|_| are_rotations_dated);
         access.previous_root_key = None;
-        // The gap makes every mirror reload.
+        // The gap makes every node reload its copy.
         for revision in std::mem::take(&mut identities.journal).into_keys() {
             txn.remove(journal_key(revision));
         }

@@ -101,7 +101,7 @@ impl Root {
             hash: 0,
             replicas_hash: 0,
             map_hash: 0,
-            history: topology::History::default(),
+            recent_changes: topology::RecentChanges::default(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Tells callers what has changed in the cluster map and the replica directory since the state that they hold.
 //!
 //! A state is a hash of the rows, so it means the same on every replica and after a restore. Each replica remembers in memory
-//! which rows the recent entries wrote. A caller whose state is not in that history gets everything.
+//! which rows the recent entries wrote. A caller whose state is not among them gets everything.
 
 use super::rows::field;
 use super::{Root, replicas};
@@ -15,16 +15,16 @@ const EVENTS_MAX: usize = 16_384;
 
 /// Recent changes, oldest first.
 #[derive(Debug, Clone, Default)]
-pub(super) struct History(VecDeque<Event>);
+pub(super) struct RecentChanges(VecDeque<Event>);
 
-/// The history is a cache: replicas with the same rows are equal, however much each remembers.
-impl PartialEq for History {
+/// This is a cache: replicas with the same rows are equal, however much each remembers.
+impl PartialEq for RecentChanges {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for History {}
+impl Eq for RecentChanges {}
 
 #[derive(Debug, Clone, Copy)]
 enum Event {
@@ -66,7 +66,7 @@ struct Outdated {
     ranges: BTreeSet<RangeId>,
 }
 
-impl History {
+impl RecentChanges {
     fn since(&self, known: u128) -> Option<Outdated> {
         let mut outdated = Outdated::default();
         for event in self.0.iter().rev() {
@@ -103,7 +103,7 @@ impl Root {
         if state == self.topology_state() {
             return;
         }
-        let events = &mut self.history.0;
+        let events = &mut self.recent_changes.0;
         let written = writes.0.keys().filter_map(|row| Event::of_row(row));
         for event in std::iter::once(Event::State(state, epoch)).chain(written) {
             if events.len() == EVENTS_MAX {
@@ -118,7 +118,9 @@ impl Root {
         let outdated = if known == Some(state) {
             Outdated { epoch: Some(self.map.epoch), ..Outdated::default() }
         } else {
-            known.and_then(|known| self.history.since(known)).unwrap_or_else(|| self.everything())
+            known
+                .and_then(|known| self.recent_changes.since(known))
+                .unwrap_or_else(|| self.everything())
         };
         TopologyUpdate {
             state,

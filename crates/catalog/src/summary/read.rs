@@ -4,7 +4,7 @@ use super::{LIFECYCLE, LifecycleRow, STORAGE, StorageRow, row_key};
 use crate::key::{self, family};
 use crate::split::bucket_of;
 use crate::txn::Txn;
-use crate::{CatalogError, inventory, storage_class};
+use crate::{CatalogError, references, storage_class};
 use ashlar_types::summary::{StoredItem, SummaryAnswer, SummaryQuery};
 use ashlar_types::{
     BucketId, HeldContent, InventoryEntry, InventoryPosition, KeyPoint, OBJECT_VERSIONS,
@@ -74,9 +74,11 @@ fn contents(
     let end = bucket.0.checked_add(1).map(|next| KeyPoint::new(BucketId(next), []));
     part.interval.start = part.interval.start.max(KeyPoint::new(bucket, []));
     part.interval.end = part.interval.end.into_iter().chain(end).min();
-    let page = inventory::page(txn, &part, OBJECT_VERSIONS.ranges, (after, PAGE_EXTENTS))?;
+    let page = references::page(txn, &part, OBJECT_VERSIONS.ranges, (after, PAGE_EXTENTS))?;
     let RangeAnswer::Inventory { entries, next } = page else {
-        return Err(CatalogError::Inconsistent("unexpected answer to an inventory query"));
+        return Err(CatalogError::Inconsistent(
+            "unexpected answer to a query for extent references",
+        ));
     };
     let held = entries.into_iter().filter_map(|entry| match entry {
         InventoryEntry::Plain { content, .. } | InventoryEntry::Part { content, .. } => {

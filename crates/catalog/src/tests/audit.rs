@@ -147,7 +147,7 @@ fn a_large_object_is_met_in_runs_of_its_parts() {
     range.send(RangeOp::CompleteUpload(Box::new(complete("key", 7, 9, &parts))));
     let (mut after, mut runs) = (None, Vec::new());
     loop {
-        let (entries, next) = range.inventory(after, 3);
+        let (entries, next) = range.references(after, 3);
         for entry in entries {
             if let InventoryEntry::Composite { size, parts, last, .. } = entry {
                 assert_eq!(size, 30);

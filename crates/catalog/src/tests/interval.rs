@@ -35,7 +35,7 @@ fn r11_a_read_is_judged_by_the_interval_that_its_view_has() {
     assert!(matches!(range.object("l", Span::All), RangeAnswer::Object { .. }));
     assert_eq!(range.object("m", Span::All), RangeAnswer::Refused(QueryRefusal::OutsideRange));
     assert_eq!(range.list("", "/", "", 10), (vec!["a".to_owned(), "l".to_owned()], false));
-    assert_eq!(range.inventory(None, 100).0.len(), 2);
+    assert_eq!(range.references(None, 100).0.len(), 2);
     let reader = RangeReader::open(&range.rows, RangeId(1)).unwrap().unwrap();
     assert_eq!(reader.descriptor(), &narrow());
     assert!(RangeReader::open(&range.rows, RangeId(2)).unwrap().is_none());

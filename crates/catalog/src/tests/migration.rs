@@ -435,7 +435,7 @@ fn one_staged_upload_wins_and_the_others_are_freed() {
     assert_eq!(bucket.range.garbage(), [1, 3]);
     bucket.end();
     assert_eq!((bucket.range.garbage().len(), bucket.range.count(family::UPLOAD_STATE)), (18, 0));
-    let page = |after| bucket.range.inventory(after, 100);
+    let page = |after| bucket.range.references(after, 100);
     let pages = std::iter::successors(Some(page(None)), |(_, next)| {
         next.is_some().then(|| page(next.clone()))
     });

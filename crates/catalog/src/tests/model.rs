@@ -423,7 +423,7 @@ fn check_extents(range: &Replicas, model: &Model) {
         for of in range.ranges() {
             objects += walk(range, of.id, limit, &mut met);
         }
-        assert_eq!(met, seen, "the inventory names what the rows name");
+        assert_eq!(met, seen, "the scan finds the references of all rows");
         assert_eq!(objects, model.objects.len());
     }
 }
@@ -449,7 +449,7 @@ fn named_by_rows(range: &Replicas) -> BTreeSet<ExtentId> {
     named
 }
 
-/// What the inventory of a range names, and how many objects it has. Nothing is met twice while the range stands still.
+/// The extents that a range references, and how many objects it has. Nothing is met twice while the range stands still.
 pub(super) fn walk(
     range: &Replicas,
     of: RangeId,
@@ -623,7 +623,7 @@ proptest! {
         let begun = named_by_rows(&range);
         let (mut met, mut after, mut acts) = (BTreeSet::new(), None, during.iter());
         loop {
-            let (entries, next) = range.inventory(after, limit);
+            let (entries, next) = range.references(after, limit);
             // what an object's list of parts names counts for nothing here: each part is to be met by itself
             let named = entries.iter().filter(|entry| !matches!(entry, InventoryEntry::Composite { .. }));
             met.extend(named.flat_map(extents_in).map(|extent| extent.id));

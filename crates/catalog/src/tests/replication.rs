@@ -539,10 +539,10 @@ fn a_readded_replica_and_its_hidden_predecessor_keep_their_own_contents() {
 fn d2_an_audit_meets_a_readded_replica_that_is_copied_onto_itself_between_two_pages() {
     for (first, second) in [(1, 2), (2, 1)] {
         let (mut to, generation) = with_readded_replica(first, second);
-        let (mut entries, next) = to.range.inventory(None, 1);
+        let (mut entries, next) = to.range.references(None, 1);
         let copied = to.send(super::attributes::self_copy("k", generation, None));
         assert!(matches!(copied, Outcome::Applied(_)), "{copied:?}");
-        entries.extend(to.range.inventory(next, 1000).0);
+        entries.extend(to.range.references(next, 1000).0);
         let met = entries.iter().flat_map(extents_in).map(|extent| extent.id.counter);
         assert_eq!(BTreeSet::from_iter(met), BTreeSet::from([1, 2]));
     }
@@ -564,7 +564,7 @@ fn d2_an_audit_meets_a_replica_that_is_copied_onto_itself_after_a_later_version_
     op.resync_ms = to.clock_ms + 1;
     assert_eq!(to.send(RangeOp::Replicate(op)), DONE);
 
-    let (mut entries, next) = to.range.inventory(None, 1);
+    let (mut entries, next) = to.range.references(None, 1);
     assert!(
         matches!(next, Some(InventoryPosition::Version { generation, .. }) if generation > position)
     );
@@ -572,7 +572,7 @@ fn d2_an_audit_meets_a_replica_that_is_copied_onto_itself_after_a_later_version_
     to.clock_ms += 10;
     let copied = to.send(super::attributes::self_copy("k", position, None));
     assert!(matches!(copied, Outcome::Applied(_)), "{copied:?}");
-    entries.extend(to.range.inventory(next, 1000).0);
+    entries.extend(to.range.references(next, 1000).0);
     assert_eq!(Vec::from_iter(entries.iter().flat_map(extents_in)), [extent(1, 4, &[])]);
 }
 

@@ -291,8 +291,8 @@ impl Replicas {
         self.missing_entries().iter().map(|entry| entry.extent.id.counter).collect()
     }
 
-    /// A page of the inventory, and where it goes on.
-    pub(crate) fn inventory(
+    /// A page of extent references, and the next position.
+    pub(crate) fn references(
         &self,
         after: Option<InventoryPosition>,
         limit: u32,
@@ -418,7 +418,7 @@ pub(crate) fn recode(owner: ExtentOwner, extent: Extent, copy: Extent) -> RangeO
     RangeOp::Recode(Box::new(Recode { owner, extent, content }))
 }
 
-/// The extents that an entry of the inventory names.
+/// The extents that an entry references.
 pub(crate) fn extents_in(entry: &InventoryEntry) -> Vec<Extent> {
     match entry {
         InventoryEntry::Plain { content, .. } | InventoryEntry::Part { content, .. } => {

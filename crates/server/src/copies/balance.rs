@@ -43,7 +43,7 @@ pub(super) struct Balancer {
     pub(super) reserve_bytes: u64,
     pub(super) assumes_separate_devices: bool,
     /// See [`super::start::Opened::Ready`].
-    pub(super) mirrors: Vec<Arc<Location>>,
+    pub(super) secondaries: Vec<Arc<Location>>,
     pub(super) failed: BTreeMap<PathBuf, Failed>,
     pub(super) devices: DeviceCache,
 }
@@ -79,9 +79,9 @@ impl Balancer {
     }
 
     fn establish(&mut self, demand: &Demand, is_replicated: bool) -> io::Result<()> {
-        let (set, mirrors) = (self.set.clone(), std::mem::take(&mut self.mirrors));
+        let (set, secondaries) = (self.set.clone(), std::mem::take(&mut self.secondaries));
         let (disk, mut register) = (&*set.host.disk, set.register.lock());
-        let copies: Vec<_> = [set.primary.clone()].into_iter().chain(mirrors).collect();
+        let copies: Vec<_> = [set.primary.clone()].into_iter().chain(secondaries).collect();
         for copy in &copies {
             resync::flush(disk, &copy.node_dir())?;
             Record::blank(copy.id, register.state.version.ballot).write(disk, &copy.dir)?;

@@ -1,4 +1,4 @@
-//! Runs the node's identity mirror, reports its health and keeps `root.json` current.
+//! Runs the node's copy of the identities, reports its health and keeps `root.json` current.
 
 use crate::api::services::Services;
 use crate::config::NodeConfig;

@@ -158,7 +158,7 @@ fn d2_a_purge_that_is_repeated_or_names_the_content_row_frees_no_shared_content(
 #[test]
 fn shared_content_is_stored_in_the_class_of_the_current_version() {
     let class = |bucket: &Fixture| {
-        let InventoryEntry::Plain { content, .. } = bucket.range.inventory(None, 100).0.remove(0)
+        let InventoryEntry::Plain { content, .. } = bucket.range.references(None, 100).0.remove(0)
         else {
             panic!("no object")
         };
@@ -190,10 +190,10 @@ fn an_audit_gets_all_parts_again_if_they_become_shared_between_two_pages() {
     let counters = |entries: &[InventoryEntry]| {
         Vec::from_iter(entries.iter().flat_map(extents_in).map(|it| it.id.counter))
     };
-    let (entries, next) = bucket.range.inventory(None, 1);
+    let (entries, next) = bucket.range.references(None, 1);
     assert_eq!(counters(&entries), [21]);
     bucket.send(3, tag("v"));
-    assert_eq!(counters(&bucket.range.inventory(next, 100).0), [11, 12, 21, 22]);
+    assert_eq!(counters(&bucket.range.references(next, 100).0), [11, 12, 21, 22]);
 }
 
 #[test]

@@ -1,10 +1,13 @@
-//! Inventory: what the ranges name and what the disks hold, said so that the two can be compared.
+//! The messages by which an audit compares the extents that ranges reference with the shards that
+//! disks hold. The released names that begin with `Inventory` belong here, and have nothing to do
+//! with S3 inventory reports.
 //!
-//! A range is walked in the direction in which names move: current objects, then parts, then the gc queue. An extent
-//! that is named when the walk begins, and still is when it ends, is met by it, wherever it went meanwhile.
+//! A range is scanned in the direction in which references move: objects, then parts, then the
+//! garbage queue. The scan therefore finds every extent that is referenced throughout it.
 //!
-//! Both sides can be summed up by *cell*: the shards of one slot of one placement group whose extents were numbered
-//! near each other. Cells with equal sums hold the same shards; only what lies in the others is compared one by one.
+//! Both sides can be summarised by *cell*: the shards of one slot of one placement group whose
+//! extents have nearby numbers. Cells with equal sums hold the same shards, so only the others are
+//! compared shard by shard.
 
 use crate::{
     BucketId, DiskId, Epoch, Extent, ExtentId, ExtentOwner, Generation, KeyPoint, ObjectId, PgId,

@@ -1,7 +1,8 @@
-//! A node's local history, in sled: what the node may lose, and what nobody else needs.
+//! A node's log of metrics and events, in sled. It has nothing to do with the history of a bucket.
 //!
-//! The main series of the last 24 hours in steps of a minute, and a bounded log of events. It is written without
-//! waiting for the disk: after a power cut the last moments may be missing, or all of it, and then it begins anew.
+//! It holds the main series of the last 24 hours in steps of a minute, and a bounded number of
+//! events. Writes are not synced: after a power loss, the latest entries or the whole log may be
+//! missing.
 //!
 //! | tree | key | value |
 //! |---|---|---|

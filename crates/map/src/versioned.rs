@@ -30,20 +30,20 @@ pub(crate) trait Rows: Send + Sync + 'static {
 }
 
 /// The store and its replaced rows. Cheap to clone.
-pub(crate) struct Snapshots<R>(Arc<RwLock<State<R>>>);
+pub(crate) struct Versioned<R>(Arc<RwLock<State<R>>>);
 
 pub(crate) struct State<R> {
     pub(crate) rows: R,
     pub(crate) overlay: Overlay,
 }
 
-impl<R> Clone for Snapshots<R> {
+impl<R> Clone for Versioned<R> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<R: Rows> Snapshots<R> {
+impl<R: Rows> Versioned<R> {
     pub(crate) fn new(rows: R) -> Self {
         Self(Arc::new(RwLock::new(State { rows, overlay: Overlay::default() })))
     }
@@ -59,7 +59,7 @@ impl<R: Rows> Snapshots<R> {
 
     pub(crate) fn view(&self) -> Box<dyn View> {
         let version = self.alone().overlay.hold();
-        Box::new(Snapshot { map: self.clone(), version })
+        Box::new(VersionedView { map: self.clone(), version })
     }
 
     pub(crate) fn write(&self, writes: Writes) -> Result<(), MapError> {
@@ -80,18 +80,18 @@ impl<R: Rows> Snapshots<R> {
 /// Rows of a scan, and where it goes on: `None`, that was all.
 type Chunk = (BTreeMap<Vec<u8>, Vec<u8>>, Option<Bound<Vec<u8>>>);
 
-struct Snapshot<R: Rows> {
-    map: Snapshots<R>,
+struct VersionedView<R: Rows> {
+    map: Versioned<R>,
     version: u64,
 }
 
-impl<R: Rows> Drop for Snapshot<R> {
+impl<R: Rows> Drop for VersionedView<R> {
     fn drop(&mut self) {
         self.map.alone().overlay.release(self.version);
     }
 }
 
-impl<R: Rows> View for Snapshot<R> {
+impl<R: Rows> View for VersionedView<R> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, MapError> {
         let state = self.map.read();
         match state.overlay.at(key, self.version) {
@@ -124,7 +124,7 @@ impl<R: Rows> View for Snapshot<R> {
     }
 }
 
-impl<R: Rows> Snapshot<R> {
+impl<R: Rows> VersionedView<R> {
     /// The rows up to where one chunk of the store ends.
     fn chunk(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Chunk, MapError> {
         let state = self.map.read();

@@ -1,11 +1,11 @@
-//! The walk over what a range names, page by page, for audits.
+//! Lists the extents that a range references, page by page, for audits.
 //!
-//! Each page is one view; between two pages the range goes on. So the walk goes in the direction in which an extent
-//! can move between families: a current object or a part may be freed into the gc queue, and nothing ever leaves the
-//! gc queue for a record. Objects are walked by key, each key from its newest version on, whether that is the current
-//! object, an older one or a hidden one: a version's place never changes. Other families are walked in the order of their keys. A part stays
-//! in its row when its upload becomes an object; therefore *every* part row is met in the second stage, also those that
-//! the manifest of an object has listed in the first.
+//! The range can change between pages, so the scan goes in the direction in which an extent moves
+//! between row families: an object or a part may be freed into the garbage queue, and nothing
+//! returns from there. Objects are scanned by key, and each key from its newest version, whether
+//! current, noncurrent or hidden, because a version's position never changes. Other families are
+//! scanned in key order. A part stays in its row when its upload completes, so the second stage
+//! finds *every* part, including those that an object's manifest listed in the first.
 
 use crate::history::{CONTENT_GENERATION, Entries, Entry, Place};
 use crate::key::{self, family};

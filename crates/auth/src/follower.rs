@@ -20,7 +20,7 @@ const UPGRADE_POLL: Duration = Duration::from_millis(500);
 pub(crate) const ROOT_WAIT: Duration = Duration::from_secs(1);
 
 /// Everything that depends on the revision, under one lock.
-pub(crate) struct Mirror {
+pub(crate) struct LocalCopy {
     pub(crate) directory: Arc<Directory>,
     /// By access key id.
     pub(crate) credentials: Cache<String, Arc<Resolved>>,
@@ -30,7 +30,7 @@ pub(crate) struct Mirror {
     lease: Lease,
 }
 
-impl Mirror {
+impl LocalCopy {
     pub(crate) fn new(directory: Directory) -> Self {
         Self {
             credentials: Cache::new(directory.revision),
@@ -76,13 +76,13 @@ impl Auth {
 
     /// The identities, however old. Not for authentication.
     pub fn last_known(&self) -> Arc<Directory> {
-        Arc::clone(&self.0.mirror.read().directory)
+        Arc::clone(&self.0.local.read().directory)
     }
 
     /// All settings of a bucket, as fresh as [`Auth::directory`].
     pub async fn bucket_settings(&self, bucket: &Bucket) -> Result<Arc<BucketSettings>, Failure> {
         self.ensure_fresh().await?;
-        let cached = self.0.mirror.read().settings.get(&bucket.row.bucket);
+        let cached = self.0.local.read().settings.get(&bucket.row.bucket);
         match cached {
             Some(settings) => Ok(settings),
             None => Box::pin(self.fetch_settings(bucket)).await,
@@ -92,13 +92,13 @@ impl Auth {
     /// A number that changes when this node learns that a bucket or one of its settings has changed. Makes no RPC.
     /// Before apply version 17 it follows only settings and deletions.
     pub fn bucket_revision(&self) -> u64 {
-        self.0.mirror.read().bucket_revision
+        self.0.local.read().bucket_revision
     }
 
     /// Whether the node holds a lease.
     pub fn freshness(&self) -> Freshness {
         let now = Moment::now(&*self.0.host.clock);
-        self.0.mirror.read().lease.freshness(now, self.0.config.grace)
+        self.0.local.read().lease.freshness(now, self.0.config.grace)
     }
 
     /// Follows the journal until dropped. A node must run exactly one: the root tracks leases by node.
@@ -117,7 +117,7 @@ impl Auth {
     /// Gives up the lease before the node stops, so that changes do not wait for it to expire. Requests
     /// that still arrive consult the root.
     pub async fn release(&self) {
-        self.0.mirror.write().lease.release();
+        self.0.local.write().lease.release();
         let (node, incarnation) = self.0.client.local_node();
         let releasing = Box::pin(async {
             if self.0.client.has_journal().await? {
@@ -137,10 +137,10 @@ impl Auth {
         match self.freshness() {
             Freshness::Leased => Ok(()),
             Freshness::Expired => Box::pin(self.catch_up()).await,
-            Freshness::Grace if self.0.mirror.read().lease.root_unreachable => Ok(()),
+            Freshness::Grace if self.0.local.read().lease.root_unreachable => Ok(()),
             Freshness::Grace => {
                 let read = self.0.host.clock.timeout(ROOT_WAIT, Box::pin(self.catch_up())).await;
-                self.0.mirror.write().lease.root_unreachable = !matches!(read, Ok(Ok(())));
+                self.0.local.write().lease.root_unreachable = !matches!(read, Ok(Ok(())));
                 Ok(())
             }
         }
@@ -154,7 +154,7 @@ impl Auth {
         loop {
             let revision = self.revision();
             if let Some(page) = self.changes_after(revision).await? {
-                self.0.mirror.write().apply(revision, page);
+                self.0.local.write().apply(revision, page);
                 return Ok(());
             }
             self.reload(revision).await?;
@@ -166,7 +166,7 @@ impl Auth {
         let sent = Moment::now(&*self.0.host.clock);
         if !self.0.client.has_journal().await? {
             // The first leader with a journal assumes that every node holds a lease.
-            self.0.mirror.write().lease.renew(sent);
+            self.0.local.write().lease.renew(sent);
             return Ok(Some(UPGRADE_POLL));
         }
         let wait = self.freshness() == Freshness::Leased;
@@ -182,10 +182,10 @@ impl Auth {
         let Some(page) = page.filter(|page| page.complete) else {
             return self.catch_up().await.map(|()| None);
         };
-        let mut mirror = self.0.mirror.write();
-        mirror.apply(applied, page);
+        let mut local = self.0.local.write();
+        local.apply(applied, page);
         if leased {
-            mirror.lease.renew(sent);
+            local.lease.renew(sent);
         }
         Ok((!leased || !wait).then_some(RETRY_PAUSE))
     }
@@ -206,7 +206,7 @@ impl Auth {
         Ok(Some(all))
     }
 
-    /// Replaces a mirror that is still at the revision `stale`. Pages are read at different revisions,
+    /// Replaces a local copy that is still at the revision `stale`. Pages are read at different revisions,
     /// so the journal is replayed from that of the first.
     async fn reload(&self, stale: u64) -> Result<(), Failure> {
         let _turn = self.0.reloading.lock().await;
@@ -234,12 +234,12 @@ impl Auth {
             self.changes_after(directory.revision).await?.ok_or_else(|| Failure::Unavailable {
                 reason: "identities changed too quickly to be loaded".to_owned(),
             })?;
-        let mut loaded = Mirror::new(directory);
+        let mut loaded = LocalCopy::new(directory);
         loaded.apply(loaded.directory.revision, page);
-        let mut mirror = self.0.mirror.write();
-        if mirror.directory.revision == stale {
-            loaded.lease = std::mem::take(&mut mirror.lease);
-            *mirror = loaded;
+        let mut local = self.0.local.write();
+        if local.directory.revision == stale {
+            loaded.lease = std::mem::take(&mut local.lease);
+            *local = loaded;
         }
         Ok(())
     }
@@ -252,7 +252,7 @@ impl Auth {
         });
         let bytes = sizes.sum();
         let settings = Arc::new(settings.into_iter().collect());
-        self.0.mirror.write().settings.fill(
+        self.0.local.write().settings.fill(
             bucket.row.bucket,
             Arc::clone(&settings),
             bytes,
@@ -262,7 +262,7 @@ impl Auth {
     }
 
     fn revision(&self) -> u64 {
-        self.0.mirror.read().directory.revision
+        self.0.local.read().directory.revision
     }
 }
 
