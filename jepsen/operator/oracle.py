@@ -12,7 +12,7 @@ from model import Name, Unavailable
 from store import Store, has_sound_disk, last_words, note
 
 # The remedies of `status` that need no decision and no new hardware.
-REMEDIES = re.compile(r"`ashlar (disk remove \w+|cluster audit|cluster confirm-restore|cluster snapshot release)`")
+REMEDIES = re.compile(r"`ashlar (disk remove \w+|cluster audit|cluster confirm-restore|backup release)`")
 # The advice to restart a node is followed once, and only if the problem lasts.
 RESTART_AFTER_SECONDS = 15
 

@@ -20,7 +20,7 @@ from store import Store, detail, note
 
 # Long enough for garbage collection and finished moves to free data that is not held.
 COLLECTION_SECONDS = 15
-RELEASE_ALL = "cluster snapshot release"
+RELEASE_ALL = "backup release"
 OBJECTS = [Name("plain", f"held-{number}") for number in range(10)]
 
 

@@ -1,8 +1,7 @@
-//! One ashlar node: configuration, identity, membership, start and stop, operator RPCs and metadata backups.
+//! One ashlar node: configuration, identity, membership, start and stop, the admin API, and recovery.
 
 pub mod api;
 mod audit_log;
-pub mod backup;
 pub mod config;
 mod copies;
 pub mod external_key;
@@ -16,6 +15,8 @@ pub mod node;
 pub mod operator;
 mod peers;
 mod periodic;
-pub mod recover;
+mod recovery;
 mod sealed;
 mod usage;
+
+pub use recovery::{backup, recover};

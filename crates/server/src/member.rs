@@ -9,7 +9,6 @@ pub(crate) mod disks;
 pub(crate) mod duties;
 pub(crate) mod gate;
 pub(crate) mod health_report;
-pub(crate) mod hold_copies;
 pub(crate) mod incarnation;
 pub mod kept_map;
 pub mod membership;

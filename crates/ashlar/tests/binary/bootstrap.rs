@@ -6,7 +6,7 @@ use std::process::Command;
 
 fn assert_refused(command: &mut Command, evidence: &str) {
     let error = fails(command);
-    assert!(error.contains(evidence) && error.contains("snapshot adopt"), "{error}");
+    assert!(error.contains(evidence) && error.contains("backup adopt"), "{error}");
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub async fn removal_refusal(
         |&disk: &DiskId| map.is_read(disk) && !client.has_failed(disk) && slots_on(&map, disk) == 0;
     Ok(change.disks.iter().copied().find(is_held).map(|disk| {
         format!(
-            "disk {disk} is drained, but the hold {} keeps its old shards: check the recovered data, then run `ashlar cluster snapshot release --recovery`",
+            "disk {disk} is drained, but the hold {} keeps its old shards: check the recovered data, then run `ashlar backup release --recovery`",
             hold.name
         )
     }))

@@ -16,7 +16,7 @@ const ADVICE: &[(&[&str], &str)] = &[
     (&["config"], "edit the configuration file of `ashlar server`"),
     (&["replication", "remote-target"], "use `ashlar target add` and `ashlar replication`"),
     (&["import", "job"], "to copy from another store, use `ashlar migrate`"),
-    (&["export"], "use `ashlar cluster snapshot save`"),
+    (&["export"], "use `ashlar backup save`"),
     (&["kms"], "use `ashlar kms`"),
     (&["usage", "accountinfo"], "use `ashlar account usage`"),
     (&["health", "info", "metrics", "top/"], "use `ashlar status`"),

@@ -1,7 +1,7 @@
 //! Rotates the root key and confirms a restore.
 
 use crate::api::key_protection::note_new_root_key;
-use crate::api::newer_metadata;
+use crate::api::recovery::newer_metadata;
 use crate::api::services::{Routes, Services, failed};
 use crate::identity::RootKey;
 use ashlar_admin::Call;

@@ -1,26 +1,18 @@
-//! Metadata ranges, integrity checks and backups.
+//! Metadata ranges and integrity checks.
 
-use crate::api::holds::{check_release_of_unnamed, copy_to_all_nodes};
-use crate::api::services::{Routes, Services, refused, rejected};
+use crate::api::services::{Routes, Services, rejected};
 use crate::api::status::tolerance;
-use crate::backup;
-use crate::backup::download::Staging;
-use crate::operator::operations::{
-    AUDIT_REPORT, CHANGE_REPLICAS, LIST_REPLICAS, RETAIN_DELETED, Replicas, Report, Retained,
-    parse_retention_token, retention_token,
-};
+use crate::operator::operations::{AUDIT_REPORT, CHANGE_REPLICAS, LIST_REPLICAS, Replicas, Report};
 use crate::operator::{SplitRange, select, views};
 use ashlar_admin::Call;
 use ashlar_api::metadata::{
-    self as api, AuditData, AuditInfo, MoveRange, ObjectTolerance, SaveSnapshot, SelectRange,
-    SnapshotInfo, SplitAt,
+    self as api, AuditData, AuditInfo, MoveRange, ObjectTolerance, SelectRange, SplitAt,
 };
 use ashlar_api::{ApiError, Empty};
 use ashlar_control::data::audit::ObjectStanding;
 use ashlar_control::ops::meta_check;
 use ashlar_control::ops::replica_change::ChangeReplicas;
 use ashlar_types::{BucketName, RangeId, ReplicaMove};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,28 +46,6 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(&AUDIT_REPORT, |services, _, request| async move {
         let report = services.auditor.recent(Duration::from_millis(request.age_ms)).await;
         Ok(Report { report: report.map_err(ApiError::unavailable)? })
-    });
-    routes.add(&api::SAVE_SNAPSHOT, save_snapshot);
-    routes.add(&api::START_DOWNLOAD, |services, _, request| async move {
-        staging(&services).start(&services.member, request.keep_deleted).await.map_err(refused)
-    });
-    routes.add(&api::READ_DOWNLOAD, |services, _, request| async move {
-        staging(&services).read(request).await.map_err(refused)
-    });
-    routes.add(&api::END_DOWNLOAD, |services, _, request| async move {
-        staging(&services).end(&services.member, request).await.map(|()| Empty {}).map_err(refused)
-    });
-    routes.add(&RETAIN_DELETED, |services, _, request| async move {
-        let since = request.since.as_deref().map(parse_retention_token).transpose()?;
-        let kept = services.operator.keep_garbage(since).await.map_err(rejected)?;
-        copy_to_all_nodes(&services).await;
-        Ok(Retained { since: retention_token(kept) })
-    });
-    routes.add(&api::RELEASE_SNAPSHOT, |services, _, _| async move {
-        check_release_of_unnamed(&services).await?;
-        services.operator.end_sparing().await.map_err(rejected)?;
-        copy_to_all_nodes(&services).await;
-        Ok(Empty {})
     });
 }
 
@@ -149,33 +119,6 @@ async fn audit(
         lost: report.lost.into_iter().map(object).collect(),
         worst: report.worst.into_iter().map(object).collect(),
     })
-}
-
-async fn save_snapshot(
-    services: Arc<Services>,
-    call: Call,
-    request: SaveSnapshot,
-) -> Result<SnapshotInfo, ApiError> {
-    let directory = Path::new(&request.directory);
-    if !directory.is_absolute() {
-        return Err(ApiError::invalid("the directory must be an absolute path on the node"));
-    }
-    call.set_resource(&request.directory);
-    let saving = Box::pin(backup::save(&services.host, &services.member, directory));
-    let saved = match request.keep_deleted {
-        true => backup::keep_deleted(&services.member, saving).await,
-        false => saving.await,
-    };
-    let saved = saved.map_err(refused)?;
-    Ok(SnapshotInfo {
-        node: services.config.name(),
-        ranges: saved.ranges.len(),
-        bytes: saved.bytes(),
-    })
-}
-
-fn staging(services: &Services) -> Staging {
-    Staging::new(&services.host, &services.config.dir)
 }
 
 fn range_id(call: &Call, name: &str) -> Result<RangeId, ApiError> {

@@ -298,7 +298,7 @@ fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
                 "replace the node's failed disks, free space on its full ones, or add a disk with `ashlar disk add`"
             }
             Some("metadata archive") => {
-                "check that the data disks are online and have free space; until the archive catches up, take backups with `ashlar cluster snapshot save`"
+                "check that the data disks are online and have free space; until the archive catches up, take backups with `ashlar backup save`"
             }
             Some("restore") => "run `ashlar cluster confirm-restore` after that review",
             Some("clock") => "synchronise the clocks, for example with NTP",

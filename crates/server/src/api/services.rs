@@ -36,7 +36,7 @@ pub(crate) struct Services {
     /// `None` without TLS on the internal port.
     pub(crate) certificates: Option<crate::member::certificates::Certificates>,
     pub(crate) conversion: crate::external_key::conversion::Outcome,
-    pub(crate) hold_copies: Arc<crate::member::hold_copies::HoldCopies>,
+    pub(crate) hold_copies: Arc<crate::recovery::hold_copies::HoldCopies>,
     /// The rotated root key that this process last wrote to `root.json`.
     pub(crate) stored_root_key: tokio::sync::watch::Sender<Option<AccessKey>>,
     pub(crate) traffic: Traffic,

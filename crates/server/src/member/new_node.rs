@@ -42,7 +42,7 @@ pub(crate) fn refusal(config: &NodeConfig, evidence: &str) -> Error {
          - If a disk is not mounted, mount it. List all of the node's directories, and check that this user can read them.\n\
          - If all of its disks are lost, run `ashlar node join` with empty directories.\n\
          - If only the node directory is lost, run `ashlar recover` with the node's directories; it does not roll back a working \
-         cluster. Disks last used by an older release need `ashlar cluster snapshot adopt` instead.\n\
+         cluster. Disks last used by an older release need `ashlar backup adopt` instead.\n\
          - To create a separate, new cluster, run `ashlar server --init` once with empty directories.",
         config.dir.display()
     )

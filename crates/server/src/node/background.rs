@@ -54,7 +54,7 @@ pub(super) fn start(runner: &mut Runner, parts: &Parts, best_profile: bool) -> R
     start_member(runner, &duty, &setup.enrolled.identity, setup.address.clone());
     runner.spawn_graceful("copy the holds", parts.services.hold_copies.clone().run());
     if let Some(data) = services.data.clone() {
-        let watch = crate::api::newer_metadata::watch(services.clone(), data);
+        let watch = crate::api::recovery::newer_metadata::watch(services.clone(), data);
         runner.spawn("look for newer metadata", watch);
     }
     if config.has(Role::Meta) {

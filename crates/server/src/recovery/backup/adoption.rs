@@ -3,18 +3,18 @@
 //! A backup does not say who the machine is, but it has the cluster map, and the disks say whose they are, and may have a newer
 //! map ([`crate::member::kept_map`]). From these the machine gets the node's id, a certificate, and the addresses of the others. Then it
 //! is what a node is that has lost its metadata alone (`docs/adr/0009`): one of them gets the backup
-//! ([`crate::backup::restore`]), the others their replicas from there.
+//! ([`crate::recovery::backup::restore`]), the others their replicas from there.
 //!
 //! The node that was may still run somewhere. It is refused while it answers; later it is an old image
 //! ([`Identity::anew`]), and what it has of the metadata is of another life of the cluster (`docs/adr/0024`).
 
-use crate::backup::{Manifest, nobody_answers};
 use crate::config::NodeConfig;
 use crate::external_key::{self, conversion};
 use crate::identity::{Identity, NodeDir, RootKey};
 use crate::member::address_book::addresses_of;
 use crate::member::kept_map;
 use crate::operator;
+use crate::recovery::backup::{Manifest, nobody_answers};
 use crate::sealed::PENDING_TLS;
 use anyhow::{Context, Result, bail, ensure};
 use ashlar_host::Host;

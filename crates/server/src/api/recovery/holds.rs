@@ -1,7 +1,7 @@
 //! Lists, adds and releases holds.
 
 use crate::api::all_nodes::ask_all;
-use crate::api::missed_holds::MissedHolds;
+use crate::api::recovery::missed_holds::MissedHolds;
 use crate::api::services::{Routes, Services, failed};
 use ashlar_admin::Call;
 use ashlar_api::holds::{self as api, AddHold, HoldInfo, ReleaseHolds};
@@ -27,7 +27,7 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_EXTENTS: u32 = 1000;
 const RANGES_AT_ONCE: usize = 16;
 
-pub(super) fn add(routes: &mut Routes) {
+pub(in crate::api) fn add(routes: &mut Routes) {
     routes.add(&api::LIST_HOLDS, list);
     routes.add(&api::ADD_HOLD, add_hold);
     routes.add(&api::RELEASE_HOLDS, release);
@@ -37,7 +37,7 @@ pub(super) fn add(routes: &mut Routes) {
 }
 
 /// Has the nodes copy the holds before a change is acknowledged. An offline node does so when it starts.
-pub(super) async fn copy_to_all_nodes(services: &Services) {
+pub(in crate::api) async fn copy_to_all_nodes(services: &Services) {
     let map = services.client.map();
     for (node, reply) in map.nodes.keys().zip(ask_all(services, &map, &COPY_HOLDS).await) {
         if let Err(error) = reply {
@@ -47,14 +47,14 @@ pub(super) async fn copy_to_all_nodes(services: &Services) {
 }
 
 /// Fails if a release of all holds but the named ones would end the protection of a named one.
-pub(super) async fn check_release_of_unnamed(services: &Services) -> Result<(), ApiError> {
+pub(in crate::api) async fn check_release_of_unnamed(services: &Services) -> Result<(), ApiError> {
     let current = services.client.holds().await.map_err(failed)?;
     let missed = Box::pin(MissedHolds::gather(services, &current)).await;
     missed.check_release(|hold| hold.kind != HoldKind::Named)
 }
 
 /// A note for the status if a hold keeps a drained disk from being removed.
-pub(super) async fn blocked_removals(
+pub(in crate::api) async fn blocked_removals(
     client: &Client,
     map: &ClusterMap,
 ) -> Result<Option<Problem>, Failure> {

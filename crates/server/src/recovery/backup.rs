@@ -11,8 +11,9 @@ pub mod stream;
 
 use crate::config::NodeConfig;
 use crate::identity::NodeDir;
-use crate::member::{hold_copies, kept_map};
+use crate::member::kept_map;
 use crate::operator::{Leaders, Member, Overview};
+use crate::recovery::hold_copies;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ashlar_host::{Disk, Host};
 use ashlar_meta::{RestoreTo, Saved, read_backup, saved_name};
@@ -405,10 +406,7 @@ pub async fn restore_to(
     let node = NodeDir::open(host, home)?;
     nobody_answers(host, &node.members()?).await?;
     let identity = node.identity()?.with_context(|| {
-        format!(
-            "{} has no identity.json: run `ashlar cluster snapshot adopt` first",
-            config.dir.display()
-        )
+        format!("{} has no identity.json: run `ashlar backup adopt` first", config.dir.display())
     })?;
     let newest = kept_map::newest(host, config, identity.cluster).await;
     let reached = newest.as_ref().map_or(Epoch(0), |newest| newest.epoch);

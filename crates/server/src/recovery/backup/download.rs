@@ -1,8 +1,8 @@
 //! Downloads a backup through the admin API, whose responses are JSON of bounded size. The node
 //! saves the backup in its own directory, serves the files in chunks, and then removes them.
 
-use crate::backup::{MANIFEST, Manifest, create_empty, save, verify};
 use crate::operator::Member;
+use crate::recovery::backup::{MANIFEST, Manifest, create_empty, save, verify};
 use anyhow::{Context, Result, bail, ensure};
 use ashlar_api::ApiClient;
 use ashlar_api::metadata::{

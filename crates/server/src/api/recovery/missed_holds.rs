@@ -95,7 +95,7 @@ impl MissedHolds {
         if let Some((hold, nodes)) = self.found.values().find(|(hold, _)| !is_selected(hold)) {
             let (name, node) = (&hold.name, nodes[0].id);
             return Err(ApiError::conflict(format!(
-                "the recovery's hold also keeps the backup of the hold {name}: repeat the restore on {node}, or give up that backup with `ashlar cluster snapshot release {name}`"
+                "the recovery's hold also keeps the backup of the hold {name}: repeat the restore on {node}, or give up that backup with `ashlar backup release {name}`"
             )));
         }
         self.silent.map_or(Ok(()), |node| {

@@ -11,11 +11,12 @@ pub(crate) mod source_index;
 pub use ashlar_meta::salvage::{Installed, Salvage, SalvagedRange};
 pub use nodes::{directories_of, group_directories};
 
-use crate::backup::{nobody_answers, verify};
 use crate::config::NodeConfig;
 use crate::copies::{self, returned};
-use crate::member::{hold_copies, kept_map};
+use crate::member::kept_map;
 use crate::operator::node_named;
+use crate::recovery::backup::{nobody_answers, verify};
+use crate::recovery::hold_copies;
 use anyhow::{Context, Result, bail, ensure};
 use ashlar_auth::extends_keyring;
 use ashlar_gateway::GatewayConfig;
@@ -339,7 +340,7 @@ impl Plan {
                 || self.map_to_restore(host)?.is_some_and(|map| redo::locates_all(&map, newest)),
             "generation {generation} needs its own cluster map, which does not locate the data of these held backups: {names}.\n\
              Start the cluster; if it has no metadata, as after a run with --exchange, first recover without --from-generation. \
-             Copy the objects that you need, run `ashlar cluster snapshot release {names}`, and repeat this command"
+             Copy the objects that you need, run `ashlar backup release {names}`, and repeat this command"
         );
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! A backup as one stream, for whatever takes one: `ashlar cluster snapshot save - | aws s3 cp - s3://…`.
+//! A backup as one stream, for whatever takes one: `ashlar backup save - | aws s3 cp - s3://…`.
 //!
 //! It is a tar archive of the files that a directory would have (`docs/formats/backup.md`), the manifest last: a stream that
 //! was cut off is no backup. `tar -x` makes it a directory again, so that nothing here reads it.
@@ -6,8 +6,8 @@
 //! The files lie in the directory of a node first, where they are as secret as the metadata beside them. They cannot go out
 //! as they come: a leader may stop while it sends, and then all is done again.
 
-use crate::backup::{MANIFEST, Manifest, save};
 use crate::operator::Member;
+use crate::recovery::backup::{MANIFEST, Manifest, save};
 use anyhow::{Context, Result};
 use ashlar_host::{Disk, File, Host, OpenMode};
 use ashlar_meta::saved_name;

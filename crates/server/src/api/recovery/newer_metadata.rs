@@ -8,7 +8,7 @@ use crate::api::services::{Routes, Services};
 use crate::copies::{Copies, returned};
 use crate::member::kept_map;
 use crate::periodic::next_round;
-use crate::recover::source_index;
+use crate::recovery::recover::source_index;
 use ashlar_api::status::NODE_HEALTH;
 use ashlar_api::{ApiError, Empty, Operation, Scope, action};
 use ashlar_host::Disk;
@@ -39,7 +39,7 @@ const SUBJECT: &str = "newer metadata";
 const POSSIBLE: &str = "possibly newer metadata";
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) fn add(routes: &mut Routes) {
+pub(in crate::api) fn add(routes: &mut Routes) {
     routes.add(&EVIDENCE, |services, _, _| async move {
         let stores = services.data.as_ref().map(|data| data.stores()).unwrap_or_default();
         let current = ClusterMap::restorations_at(services.client.map().epoch);
@@ -59,7 +59,7 @@ pub(super) fn add(routes: &mut Routes) {
 }
 
 /// Fails if a node reports newer metadata, in which keys may be revoked that the cluster has (O4).
-pub(super) async fn check_none(services: &Services) -> Result<(), ApiError> {
+pub(in crate::api) async fn check_none(services: &Services) -> Result<(), ApiError> {
     let holds = services.client.holds().await.map_err(ApiError::unavailable)?;
     if holds.recovery().is_none() {
         return Ok(());
@@ -86,7 +86,7 @@ pub(super) async fn check_none(services: &Services) -> Result<(), ApiError> {
     let remark = remarks.find(|remark| remark.starts_with(SUBJECT));
     remark.or_else(|| missed.map(describe)).map_or(Ok(()), |remark| {
         Err(ApiError::conflict(format!(
-            "{remark}; to give it up instead, first run `ashlar cluster snapshot release --recovery`"
+            "{remark}; to give it up instead, first run `ashlar backup release --recovery`"
         )))
     })
 }

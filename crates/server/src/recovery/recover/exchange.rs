@@ -90,7 +90,7 @@ impl Exchange {
                 self.copy_dir(
                     from,
                     &to.join(format!("disk-{number}")),
-                    &["archive", "cluster-map-", crate::member::hold_copies::FILE],
+                    &["archive", "cluster-map-", crate::recovery::hold_copies::FILE],
                 )?;
             }
             anyhow::Ok(())

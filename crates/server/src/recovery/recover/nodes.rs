@@ -57,7 +57,7 @@ impl Nodes {
         }
         let cluster = cluster.context(
             "none of these directories holds a node identity: check the paths and that the disks are mounted. \
-             Disks last used by an older release need `ashlar cluster snapshot adopt` first",
+             Disks last used by an older release need `ashlar backup adopt` first",
         )?;
         Ok((Self { cluster, by_id }, skipped))
     }
