@@ -12,4 +12,5 @@ pub mod remote;
 pub mod replicate;
 pub mod site;
 pub mod source;
+mod task_set;
 pub mod transforms;

@@ -2,27 +2,27 @@
 
 use super::restore::{Context, Status, batch, run_restore};
 use crate::batches::{BatchServer, LEASE};
+use crate::task_set::{Limits, Task, TaskSet, rotate_randomly};
 use anyhow::Result;
 use ashlar_client::Client;
 use ashlar_control::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_control::worker::work::Work;
 use ashlar_gateway::migration::Importer;
-use ashlar_host::{Host, Shutdown, TaskHandle, TaskKind};
+use ashlar_host::Host;
 use ashlar_s3::history::compact_time;
 use ashlar_types::history::{History, HistoryWork, Origin};
 use ashlar_types::identity::account_of_owner;
 use ashlar_types::{Bucket, BucketId, Cause, Job, WorkKind};
 use futures::FutureExt as _;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// The most tasks at once, in the cluster and in one account.
-const RESTORES_MAX: (usize, usize) = (8, 2);
-const MAINTENANCE_MAX: (usize, usize) = (32, 8);
+const RESTORE_LIMITS: Limits = Limits { total: 8, per_account: 2 };
+const MAINTENANCE_LIMITS: Limits = Limits { total: 32, per_account: 8 };
 
 /// Runs restores and snapshot schedules while this node leads the root range.
 pub struct HistoryWorker {
@@ -32,45 +32,22 @@ pub struct HistoryWorker {
     has_taken_over: bool,
 }
 
-/// A bucket, and the id of a restore or `None` for maintenance.
-type TaskId = (BucketId, Option<u64>);
-
 /// The tasks that have not ended.
 #[derive(Default)]
-pub struct Tasks(BTreeMap<TaskId, Task>);
-
-/// Dropping it asks the task to stop.
-struct Task {
-    handle: TaskHandle,
-    stop: Shutdown,
-    account: String,
-    status: Arc<Status>,
-}
-
-impl Drop for Task {
-    fn drop(&mut self) {
-        self.stop.request();
-    }
+pub struct Tasks {
+    /// By bucket and restore id.
+    restores: TaskSet<(BucketId, u64), Arc<Status>>,
+    maintenance: TaskSet<BucketId, ()>,
 }
 
 impl Tasks {
-    /// Whether the limits allow this task to start.
-    fn admits(&self, id: TaskId, account: &str) -> bool {
-        let (all_max, own_max) = if id.1.is_some() { RESTORES_MAX } else { MAINTENANCE_MAX };
-        let alike = || self.0.iter().filter(|(other, _)| other.1.is_some() == id.1.is_some());
-        !self.0.contains_key(&id)
-            && alike().count() < all_max
-            && alike().filter(|(_, task)| task.account == account).count() < own_max
-    }
-
     fn job(&self) -> Option<Job> {
-        let restores = self.0.iter().filter(|(id, _)| id.1.is_some());
-        restores.fold(None, |job: Option<Job>, (_, task)| {
+        self.restores.progress().fold(None, |job: Option<Job>, status| {
             let mut job = job.unwrap_or_else(|| Job::new(Cause::of(WorkKind::Restore)));
-            let progress = task.status.progress.lock();
+            let progress = status.progress.lock();
             job.done += progress.done_keys();
             job.left += progress.total_keys.saturating_sub(progress.done_keys());
-            if task.status.copies_data.load(Ordering::Relaxed) {
+            if status.copies_data.load(Ordering::Relaxed) {
                 job.done_bytes += progress.written_bytes;
                 job.left_bytes += progress.total_bytes.saturating_sub(progress.written_bytes);
             }
@@ -112,29 +89,28 @@ impl Worker for HistoryWorker {
         for HistoryWork { bucket, needs_maintenance, restore, is_cancelled, .. } in &work {
             if let Some(id) = restore.filter(|_| *is_cancelled) {
                 // Its task stores the final counts, even while restores are paused or wait for their turn.
-                let task = tasks.0.entry((bucket.row.bucket, Some(id)));
-                task.or_insert_with(|| self.spawn(bucket.clone(), Some(id))).stop.request();
+                let spawn = || self.spawn_restore(bucket, id);
+                tasks.restores.start((bucket.row.bucket, id), spawn).stop();
             }
             wanted.extend(needs_maintenance.then_some((bucket, None)));
             wanted.extend(
                 restore.filter(|_| !is_paused || *is_cancelled).map(|id| (bucket, Some(id))),
             );
         }
-        let ids: BTreeSet<TaskId> =
-            wanted.iter().map(|(bucket, id)| (bucket.row.bucket, *id)).collect();
-        tasks.0.retain(|id, task| {
-            if id.1.is_some() && !ids.contains(id) {
-                task.stop.request();
-            }
-            !task.handle.is_finished()
-        });
-        // Tasks that keep failing must not always get the free places.
-        let first = self.context.host.random.next_u64().checked_rem(wanted.len() as u64);
-        wanted.rotate_left(first.and_then(|first| first.try_into().ok()).unwrap_or(0));
+        let restores: BTreeSet<_> =
+            wanted.iter().filter_map(|(bucket, id)| Some((bucket.row.bucket, (*id)?))).collect();
+        tasks.restores.stop_except(|key| restores.contains(key));
+        tasks.restores.remove_finished();
+        tasks.maintenance.remove_finished();
+        rotate_randomly(&self.context.host, &mut wanted);
         for (bucket, restore) in wanted {
-            let id = (bucket.row.bucket, restore);
-            if tasks.admits(id, account_of_owner(&bucket.owner)) {
-                tasks.0.insert(id, self.spawn(bucket.clone(), restore));
+            let (key, account) = (bucket.row.bucket, account_of_owner(&bucket.owner));
+            if let Some(id) = restore {
+                let spawn = || self.spawn_restore(bucket, id);
+                tasks.restores.start_within(RESTORE_LIMITS, (key, id), account, spawn);
+            } else {
+                let spawn = || self.spawn_maintenance(bucket);
+                tasks.maintenance.start_within(MAINTENANCE_LIMITS, key, account, spawn);
             }
         }
         self.work.show(Self::NAME, tasks.job().into_iter().collect());
@@ -163,25 +139,36 @@ impl HistoryWorker {
         batch::register(server, self.context.clone());
     }
 
-    fn spawn(&self, bucket: Bucket, restore: Option<u64>) -> Task {
-        let (stop, status) = (Shutdown::default(), Arc::<Status>::default());
-        let (context, account) = (self.context.clone(), account_of_owner(&bucket.owner).to_owned());
-        let shared = (stop.clone(), status.clone());
-        let work = async move {
-            let result = match restore {
-                Some(id) => run_restore(&context, &bucket, id, shared).boxed().await,
-                None => maintain(&context.client, &bucket).boxed().await,
-            };
-            if let Err(error) = result {
-                metrics::counter!("ashlar_history_errors_total").increment(1);
-                tracing::warn!(bucket = %bucket.name, is_restore = restore.is_some(), %error, "a task on the bucket's history failed");
-                context.host.clock.sleep(RETRY_DELAY).await;
-            }
-        };
-        let shutdown = self.context.host.shutdown.requested();
-        let task = futures::future::select(shutdown.boxed(), work.boxed()).map(drop);
-        let handle = self.context.host.tasks.spawn(TaskKind::Background("history"), task.boxed());
-        Task { handle, stop, account, status }
+    fn spawn_restore(&self, bucket: &Bucket, id: u64) -> Task<Arc<Status>> {
+        let (context, status) = (self.context.clone(), Arc::<Status>::default());
+        let (account, bucket) = (account_of_owner(&bucket.owner), bucket.clone());
+        Task::spawn(&self.context.host, "history", account, status.clone(), |stop| {
+            Box::pin(async move {
+                let result = run_restore(&context, &bucket, id, (stop, status)).boxed().await;
+                pause_on_error(&context.host, &bucket, true, result).await;
+            })
+        })
+    }
+
+    /// Maintenance is short, and is not interrupted.
+    fn spawn_maintenance(&self, bucket: &Bucket) -> Task<()> {
+        let context = self.context.clone();
+        let (account, bucket) = (account_of_owner(&bucket.owner), bucket.clone());
+        Task::spawn(&self.context.host, "history", account, (), |_| {
+            Box::pin(async move {
+                let result = maintain(&context.client, &bucket).boxed().await;
+                pause_on_error(&context.host, &bucket, false, result).await;
+            })
+        })
+    }
+}
+
+/// The task keeps its place during the pause, which delays the next attempt.
+async fn pause_on_error(host: &Host, bucket: &Bucket, is_restore: bool, result: Result<()>) {
+    if let Err(error) = result {
+        metrics::counter!("ashlar_history_errors_total").increment(1);
+        tracing::warn!(bucket = %bucket.name, is_restore, %error, "a task on the bucket's history failed");
+        host.clock.sleep(RETRY_DELAY).await;
     }
 }
 

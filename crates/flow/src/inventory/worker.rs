@@ -1,14 +1,14 @@
 //! The worker on the root leader. It gives each report that is due a task of its own.
 
 use super::report::{Progress, Reporter};
+use crate::task_set::{Limits, Task, TaskSet, rotate_randomly};
 use anyhow::Result;
 use ashlar_control::worker::runner::{Next, Schedule, Scope, Step, Worker};
-use ashlar_host::{TaskHandle, TaskKind};
 use ashlar_types::bucket_inventory::{Calendar, InventoryWork};
 use ashlar_types::identity::account_of_owner;
 use ashlar_types::{Cause, Job, WorkKind};
 use futures::FutureExt as _;
-use std::collections::BTreeMap;
+use futures::future::select;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,8 +17,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// While reports run or wait.
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// The most reports at once. An account has one at a time.
-const TASKS_MAX: usize = 4;
+const LIMITS: Limits = Limits { total: 4, per_account: 1 };
 
 /// Writes inventory reports while this node leads the root range.
 pub struct InventoryWorker {
@@ -28,19 +27,7 @@ pub struct InventoryWorker {
 
 /// The running tasks by account.
 #[derive(Default)]
-pub struct Tasks(BTreeMap<String, Task>);
-
-/// Dropping it cancels the task.
-struct Task {
-    handle: TaskHandle,
-    progress: Arc<Progress>,
-}
-
-impl Drop for Task {
-    fn drop(&mut self) {
-        self.handle.abort();
-    }
-}
+pub struct Tasks(TaskSet<String, Arc<Progress>>);
 
 impl Worker for InventoryWorker {
     type State = Tasks;
@@ -53,27 +40,25 @@ impl Worker for InventoryWorker {
     }
 
     async fn step(&mut self, Tasks(tasks): &mut Tasks, step: Step) -> Result<Next> {
-        tasks.retain(|_, task| !task.handle.is_finished());
-        if !step.is_paused && tasks.len() < TASKS_MAX {
+        tasks.remove_finished();
+        if !step.is_paused && tasks.progress().len() < LIMITS.total {
             let (mut due, calendar) = self.due().await?;
-            // Every bucket gets its turn, even if another is always due.
-            let first = self.reporter.host.random.next_u64().checked_rem(due.len() as u64);
-            due.rotate_left(first.and_then(|first| first.try_into().ok()).unwrap_or(0));
+            rotate_randomly(&self.reporter.host, &mut due);
             for work in due {
                 let account = account_of_owner(&work.bucket.owner).to_owned();
-                if tasks.len() < TASKS_MAX {
-                    tasks.entry(account).or_insert_with(|| self.spawn(work, calendar));
-                }
+                let spawn = || self.spawn(&account, work, calendar);
+                tasks.start_within(LIMITS, account.clone(), &account, spawn);
             }
         }
         let mut job = Job::new(Cause::of(WorkKind::Inventory));
-        for Task { progress, .. } in tasks.values() {
+        let is_idle = tasks.progress().next().is_none();
+        for progress in tasks.progress() {
             let done = progress.done.load(Ordering::Relaxed);
             job.done += done;
             job.left += progress.total.load(Ordering::Relaxed).saturating_sub(done);
         }
-        self.reporter.work.show(Self::NAME, Vec::from_iter((!tasks.is_empty()).then_some(job)));
-        Ok(if tasks.is_empty() { Next::Regular } else { Next::After(BUSY_INTERVAL) })
+        self.reporter.work.show(Self::NAME, Vec::from_iter((!is_idle).then_some(job)));
+        Ok(if is_idle { Next::Regular } else { Next::After(BUSY_INTERVAL) })
     }
 
     fn step_down(&mut self, _: Tasks) -> Next {
@@ -102,7 +87,12 @@ impl InventoryWorker {
         }
     }
 
-    fn spawn(&self, work: InventoryWork, calendar: Option<Calendar>) -> Task {
+    fn spawn(
+        &self,
+        account: &str,
+        work: InventoryWork,
+        calendar: Option<Calendar>,
+    ) -> Task<Arc<Progress>> {
         let (reporter, progress) = (self.reporter.clone(), Arc::<Progress>::default());
         let (shared, host) = (Arc::clone(&progress), &self.reporter.host);
         let running = async move {
@@ -112,8 +102,8 @@ impl InventoryWorker {
                 reporter.host.clock.sleep(RETRY_DELAY).await;
             }
         };
-        let task = futures::future::select(host.shutdown.requested().boxed(), running.boxed());
-        let handle = host.tasks.spawn(TaskKind::Background("inventory"), task.map(drop).boxed());
-        Task { handle, progress }
+        Task::spawn(host, "inventory", account, progress, |stop| {
+            select(stop.requested().boxed(), running.boxed()).map(drop).boxed()
+        })
     }
 }
