@@ -7,31 +7,35 @@ use std::time::Duration;
 pub struct Backoff {
     first: Duration,
     max: Duration,
-    /// The number of failures since the last reset.
-    failures: u32,
+    delay: Duration,
 }
 
 impl Backoff {
     /// Starts at `first`.
     pub const fn new(first: Duration, max: Duration) -> Self {
-        Self { first, max, failures: 0 }
+        Self { first, max, delay: first }
     }
 
     /// The delay that follows the next failure.
     pub fn delay(&self) -> Duration {
-        self.first.saturating_mul(2_u32.saturating_pow(self.failures)).min(self.max)
+        self.delay
     }
 
     /// Counts a failure, and returns the delay before the next attempt.
     pub fn fail(&mut self) -> Duration {
-        let delay = self.delay();
-        self.failures = self.failures.saturating_add(1);
+        let delay = self.delay;
+        self.delay = delay.saturating_mul(2).min(self.max);
         delay
+    }
+
+    /// Continues from another delay.
+    pub fn set_delay(&mut self, delay: Duration) {
+        self.delay = delay;
     }
 
     /// Returns to the first delay.
     pub fn reset(&mut self) {
-        self.failures = 0;
+        self.delay = self.first;
     }
 }
 
@@ -53,8 +57,9 @@ mod tests {
     }
 
     #[test]
-    fn a_long_outage_does_not_overflow() {
+    fn doubling_continues_from_a_delay_that_was_set() {
         let mut backoff = Backoff::new(SECOND, 60 * SECOND);
-        assert_eq!(std::iter::repeat_with(|| backoff.fail()).nth(1_000), Some(60 * SECOND));
+        backoff.set_delay(20 * SECOND);
+        assert_eq!([(); 3].map(|()| backoff.fail().as_secs()), [20, 40, 60]);
     }
 }

@@ -22,7 +22,7 @@ use super::deadline::Wait;
 use super::inner::Inner;
 use super::probes::ANSWER_WITHIN;
 use crate::Failure;
-use ashlar_host::Monotonic;
+use ashlar_host::{Backoff, Monotonic};
 use ashlar_types::{
     Epoch, KNOWN_VERSIONS, KeyPoint, NodeId, RangeDescriptor, RangeId, RootAnswer, RootQuery, bug,
     decode, encode,
@@ -122,7 +122,7 @@ pub(crate) struct Attempt {
     has_relay_failed: bool,
     /// The target of each try through the fallback relay.
     relayed_to: Vec<String>,
-    wait: Duration,
+    backoff: Backoff,
     redirects: u32,
     /// Busy replies since the leader hint was last discarded.
     busy: u32,
@@ -168,7 +168,7 @@ impl Attempt {
             first_doubt: None,
             maybe_received: false,
             is_out_of_space: false,
-            wait: WAIT_MIN,
+            backoff: Backoff::new(WAIT_MIN, WAIT_MAX),
             redirects: 0,
             busy: 0,
             turn: usize::try_from(inner.host.random.next_u64() % 1024).unwrap_or(0),
@@ -194,8 +194,7 @@ impl Attempt {
     /// Sleeps with exponential backoff and jitter. Returns `false` if that would pass the deadline.
     pub(crate) async fn pause(&mut self, inner: &Inner, at_least: Duration) -> bool {
         let jitter = 50 + u32::try_from(inner.host.random.next_u64() % 101).unwrap_or(50);
-        let wait = (self.wait * jitter / 100).max(at_least);
-        self.wait = (self.wait * 2).min(WAIT_MAX);
+        let wait = (self.backoff.fail() * jitter / 100).max(at_least);
         if inner.host.clock.now() + wait >= self.deadline {
             return false;
         }
@@ -446,7 +445,7 @@ impl Inner {
             if sent - attempt.began < ELECTION_TIME {
                 // A replica has answered, so there is no reason yet to wait for the root's directory.
                 attempt.failed_tries = 0;
-                attempt.wait = attempt.wait.min(ELECTION_POLL);
+                attempt.backoff.set_delay(attempt.backoff.delay().min(ELECTION_POLL));
             }
         } else if !reply.leader_address.is_empty() {
             self.probe(self.candidates(range));

@@ -2,6 +2,7 @@
 
 use super::fan_out::keys_of;
 use crate::{Client, Failure};
+use ashlar_host::Backoff;
 use ashlar_types::feed::{
     BadCursor, FeedAnswer, FeedCursor, FeedOp, FeedPage, FeedQuery, FeedRequest, FeedStart,
     PAGE_EVENTS_MAX, Position, RangeEvents, Segment, WAIT_MAX,
@@ -103,7 +104,8 @@ impl Client {
         request: &FeedRequest,
     ) -> Result<FeedPage, Failure> {
         let clock = &self.0.host.clock;
-        let (began, wait, mut pause) = (clock.now(), request.wait.min(WAIT_MAX), POLL_MIN);
+        let (began, wait) = (clock.now(), request.wait.min(WAIT_MAX));
+        let mut backoff = Backoff::new(POLL_MIN, POLL_MAX);
         loop {
             let page = self.next_page(&cursor, request.limit.clamp(1, PAGE_EVENTS_MAX)).await?;
             let left = wait.saturating_sub(clock.now() - began);
@@ -112,12 +114,12 @@ impl Client {
             }
             if !page.more {
                 let windows = page.cursor.segments().len().div_ceil(WINDOW_RANGES);
-                let scaled = pause.saturating_mul(u32::try_from(windows).unwrap_or(u32::MAX));
+                let scaled =
+                    backoff.fail().saturating_mul(u32::try_from(windows).unwrap_or(u32::MAX));
                 clock.sleep(scaled.min(left)).await;
                 if scaled >= left {
                     return Ok(page);
                 }
-                pause = (pause * 2).min(POLL_MAX);
             }
             cursor = page.cursor;
         }
