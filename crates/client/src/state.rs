@@ -1,7 +1,7 @@
 //! The client's in-memory state. Nothing here sends a request.
 
 pub(crate) mod bucket_cache;
-pub(crate) mod bucket_mirror;
+pub(crate) mod bucket_list;
 mod demand;
 pub(crate) mod directory;
 pub(crate) mod feeds;

@@ -8,7 +8,7 @@ use super::deadline::note_progress;
 use super::probes::Probes;
 use super::topology::{SHARED_FOR, TopologyCache};
 use crate::state::bucket_cache::BucketCache;
-use crate::state::bucket_mirror::BucketMirror;
+use crate::state::bucket_list::BucketList;
 use crate::state::directory::Directory;
 use crate::state::feeds::Feeds;
 use crate::state::health::{Health, Hedges};
@@ -80,7 +80,7 @@ pub(crate) struct Inner {
     /// The replica directory and its state, as a root of an earlier release last sent them.
     pub(crate) replicas: ArcSwapOption<(u128, ReplicaDirectory)>,
     pub(crate) buckets: BucketCache,
-    pub(crate) bucket_mirror: Mutex<BucketMirror>,
+    pub(crate) bucket_list: Mutex<BucketList>,
     pub(crate) askers: QuotaRequests,
     pub(crate) feeds: Feeds,
     pub(crate) health: Health,
@@ -141,7 +141,7 @@ impl Inner {
             directory_refreshed: AsyncMutex::default(),
             replicas: ArcSwapOption::empty(),
             buckets: BucketCache::default(),
-            bucket_mirror: Mutex::default(),
+            bucket_list: Mutex::default(),
             askers: QuotaRequests::default(),
             feeds: Feeds::default(),
             health: Health::default(),

@@ -27,9 +27,9 @@ use std::time::Duration;
 /// The timeout for a gateway's list of sessions, and for a stored audit report.
 const SESSIONS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a data node to scan the index of a disk.
-const INVENTORY_TIMEOUT: Duration = Duration::from_secs(60);
+const DISK_QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The digests of a large disk exceed tonic's default limit of 4 MiB.
-const INVENTORY_BYTES_MAX: usize = 256 << 20;
+const DISK_ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// A batch may have to wait for disks that time out.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(180);
@@ -93,7 +93,7 @@ impl Client {
     pub const AUDIT_FINGERPRINT_HEADER: &str = "ashlar-audit-fingerprint";
 
     /// The limit on messages of the `AuditWork` service.
-    pub const AUDIT_MESSAGE_BYTES_MAX: usize = INVENTORY_BYTES_MAX;
+    pub const AUDIT_MESSAGE_BYTES_MAX: usize = DISK_ANSWER_BYTES_MAX;
 
     /// Calls the `AuditWork` service of a node. `None`: its release has no such service.
     pub async fn audit_call(
@@ -107,9 +107,9 @@ impl Client {
         let (clock, request) = (&self.0.host.clock, AuditMessage { body: body.into() });
         let response = match call {
             AuditCall::Scan => clock.timeout(SCAN_TIMEOUT, node.scan(request)).await,
-            AuditCall::Census => clock.timeout(INVENTORY_TIMEOUT, node.census(request)).await,
+            AuditCall::Census => clock.timeout(DISK_QUERY_TIMEOUT, node.census(request)).await,
             AuditCall::Checkpoint => {
-                clock.timeout(INVENTORY_TIMEOUT, node.checkpoint(request)).await
+                clock.timeout(DISK_QUERY_TIMEOUT, node.checkpoint(request)).await
             }
         };
         match response.map_err(|late| late.to_string())? {
@@ -236,10 +236,10 @@ impl Client {
         let address = map.nodes.get(&node).map(|node| node.address.as_str());
         let address = address.ok_or_else(|| format!("{node} is not in the cluster map"))?;
         let mut data = DataClient::new(self.0.dialer.channel(address, Class::Bulk))
-            .max_decoding_message_size(INVENTORY_BYTES_MAX)
-            .max_encoding_message_size(INVENTORY_BYTES_MAX);
+            .max_decoding_message_size(DISK_ANSWER_BYTES_MAX)
+            .max_encoding_message_size(DISK_ANSWER_BYTES_MAX);
         let asked = data.inventory(InventoryRequest { body: encode(query).into() });
-        let answer = self.0.host.clock.timeout(INVENTORY_TIMEOUT, asked).await;
+        let answer = self.0.host.clock.timeout(DISK_QUERY_TIMEOUT, asked).await;
         let reply = answer
             .map_err(|late| late.to_string())?
             .map_err(|status| status.message().to_owned())?;
@@ -273,7 +273,7 @@ impl Client {
         address: &str,
     ) -> Result<Option<(Bytes, Option<u64>)>, String> {
         let mut other = OperatorClient::new(self.0.dialer.channel(address, Class::Metadata))
-            .max_decoding_message_size(INVENTORY_BYTES_MAX);
+            .max_decoding_message_size(DISK_ANSWER_BYTES_MAX);
         let asked = other.audit(AuditRequest { age_ms_max: 0, own: true });
         let answer = self.0.host.clock.timeout(SESSIONS_TIMEOUT, asked).await;
         let reply =

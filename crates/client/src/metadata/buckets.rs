@@ -5,7 +5,7 @@
 //! served from the cache. Correctness does not depend on the cache: each range validates requests
 //! against the epoch in its own copy of the bucket's row.
 
-use super::bucket_directory::MIRROR_VERSIONS;
+use super::bucket_directory::BUCKET_LIST_VERSIONS;
 use super::fan_out::keys_of;
 use crate::cluster::deadline::{Deadline, note_progress};
 use crate::cluster::inner::Inner;
@@ -100,7 +100,7 @@ impl Inner {
                 return Ok(bucket);
             }
         }
-        if self.uses_versions(MIRROR_VERSIONS).await? {
+        if self.uses_versions(BUCKET_LIST_VERSIONS).await? {
             return match self.root_query(RootQuery::Journal(JournalQuery::BucketById(id))).await? {
                 RootAnswer::Journal(JournalAnswer::BucketById(bucket)) => Ok(bucket),
                 _ => Err(Failure::other_answer("a bucket")),

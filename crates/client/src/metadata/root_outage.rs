@@ -19,7 +19,7 @@ impl Client {
     pub async fn preload(&self, cursor: &mut PreloadCursor) -> Result<Vec<Bucket>, Failure> {
         let (inner, clock) = (&self.0, &self.0.host.clock);
         let asked = clock.now();
-        let page = inner.mirrored_bucket_page(cursor.after.clone()).await?;
+        let page = inner.local_bucket_page(cursor.after.clone()).await?;
         // After the read: writes wait while a session is being opened, so do not try it without a root.
         inner.session().await?;
         let last = page.get(PAGE_BUCKETS as usize - 1).map(|last| last.name.as_str().to_owned());

@@ -34,7 +34,7 @@ pub(super) async fn count(
     mut nodes: Vec<Node>,
 ) -> Result<Arc<Totals>, Failure> {
     let (client, largest_max) = (&services.client, services.config.admin.bucket_metrics_max);
-    if !client.has_bucket_mirror().await? {
+    if !client.has_bucket_list().await? {
         return Ok(Arc::new(Totals::of(Box::pin(query_all(client)).await?, largest_max)));
     }
     let last = services.last_count.lock().clone();

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
 #[derive(Debug, Default)]
-pub(crate) struct BucketMirror {
+pub(crate) struct BucketList {
     /// The journal revision of the copy; `None` until it is loaded.
     pub(crate) revision: Option<u64>,
     /// A revision that the root's journal was found to lack.
@@ -21,7 +21,7 @@ pub(crate) struct BucketMirror {
     names: BTreeMap<BucketId, String>,
 }
 
-impl BucketMirror {
+impl BucketList {
     /// The revision from which to read the journal; `None` if the copy has to be loaded.
     pub(crate) fn position(&self) -> Option<u64> {
         self.revision.filter(|_| self.revision != self.trimmed)
@@ -85,36 +85,36 @@ mod tests {
         (BucketId(id), Some(BucketEntry::new(bucket, None, Vec::new())))
     }
 
-    fn ids(mirror: &BucketMirror, after: u64) -> Vec<u64> {
-        mirror.changed_after(after).map(|entry| entry.bucket.row.bucket.0).collect()
+    fn ids(list: &BucketList, after: u64) -> Vec<u64> {
+        list.changed_after(after).map(|entry| entry.bucket.row.bucket.0).collect()
     }
 
     #[test]
     fn a_copy_that_fell_behind_the_journal_is_not_followed_until_it_is_reloaded() {
-        let (mut mirror, now) = (BucketMirror::default(), Monotonic::default());
-        mirror.replace(BucketChanges::new(), 5, now);
-        mirror.trimmed = Some(5);
-        assert_eq!(mirror.position(), None);
-        mirror.replace(BucketChanges::new(), 9000, now);
+        let (mut list, now) = (BucketList::default(), Monotonic::default());
+        list.replace(BucketChanges::new(), 5, now);
+        list.trimmed = Some(5);
+        assert_eq!(list.position(), None);
+        list.replace(BucketChanges::new(), 9000, now);
         // A late answer about the earlier copy.
-        mirror.trimmed = Some(5);
-        assert_eq!(mirror.position(), Some(9000));
+        list.trimmed = Some(5);
+        assert_eq!(list.position(), Some(9000));
     }
 
     #[test]
     fn c11_a_name_passes_to_a_new_bucket_and_a_late_answer_does_not_undo_that() {
-        let (mut mirror, now) = (BucketMirror::default(), Monotonic::default());
-        mirror.replace([created(2, "abc"), created(3, "def")].into(), 0, now);
-        let loaded = mirror.generation;
-        mirror.update([created(1, "abc"), (BucketId(2), None)].into(), 9, now);
-        mirror.update([created(2, "abc")].into(), 5, now);
-        assert_eq!((ids(&mirror, 0), ids(&mirror, loaded)), (vec![1, 3], vec![1]));
-        assert_eq!(Vec::from_iter(mirror.unchanged_after(loaded)), [BucketId(3)]);
+        let (mut list, now) = (BucketList::default(), Monotonic::default());
+        list.replace([created(2, "abc"), created(3, "def")].into(), 0, now);
+        let loaded = list.generation;
+        list.update([created(1, "abc"), (BucketId(2), None)].into(), 9, now);
+        list.update([created(2, "abc")].into(), 5, now);
+        assert_eq!((ids(&list, 0), ids(&list, loaded)), (vec![1, 3], vec![1]));
+        assert_eq!(Vec::from_iter(list.unchanged_after(loaded)), [BucketId(3)]);
 
-        let updated = mirror.generation;
-        mirror.update(BucketChanges::new(), 10, now);
-        assert_eq!(mirror.generation, updated);
-        mirror.replace([created(3, "def")].into(), 99, now);
-        assert_eq!((ids(&mirror, 0), ids(&mirror, updated)), (vec![3], vec![3]));
+        let updated = list.generation;
+        list.update(BucketChanges::new(), 10, now);
+        assert_eq!(list.generation, updated);
+        list.replace([created(3, "def")].into(), 99, now);
+        assert_eq!((ids(&list, 0), ids(&list, updated)), (vec![3], vec![3]));
     }
 }
