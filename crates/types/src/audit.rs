@@ -15,12 +15,13 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Where a walk over what a range names stands: behind this.
+/// The position after which an audit scan of a range's references resumes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InventoryPosition {
     /// The current object of a key.
     Object(KeyPoint),
-    /// A part of the current object of a key; if it is another object by now, it is given from its first part.
+    /// A part of a key's current object. If the object was replaced, the scan restarts at the new
+    /// object's first part.
     ObjectPart {
         /// The key.
         at: KeyPoint,
@@ -57,23 +58,24 @@ pub enum InventoryPosition {
         at: KeyPoint,
         /// The version's generation.
         generation: Generation,
-        /// The version's content: a description that is replaced gives it a later generation.
+        /// The content id. Replacing a version's description changes its generation but not this
+        /// id.
         object: ObjectId,
         /// The part's number.
         number: u16,
     },
 }
 
-/// A content, and the extents that it names.
+/// The extents that one object or part references.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldContent {
-    /// Who names them.
+    /// The referencing object or part.
     pub owner: ExtentOwner,
     /// All of its extents, in order.
     pub extents: Vec<Extent>,
 }
 
-/// What a walk over a range meets.
+/// An entry of an audit scan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InventoryEntry {
     /// An object of one content.
@@ -83,8 +85,8 @@ pub enum InventoryEntry {
         /// Its content.
         content: HeldContent,
     },
-    /// Parts of an object that was uploaded in parts, in order. [`InventoryEntry::Part`] names each of them again: a
-    /// part of an open upload may become one of an object behind the walk's back.
+    /// Parts of a multipart object, in order. [`InventoryEntry::Part`] reports each again, because
+    /// an upload may complete during the scan.
     Composite {
         /// Its key.
         at: KeyPoint,
@@ -110,25 +112,25 @@ pub enum InventoryEntry {
     Garbage(Extent),
 }
 
-/// A shard was lost behind the metadata's back: its extent misses it from now on.
+/// Records that shards of an extent were found missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarkLost {
-    /// Who names the extent.
+    /// The record that references the extent.
     pub owner: ExtentOwner,
-    /// The extent as it was seen: where it is named otherwise by now, nothing is changed.
+    /// The extent as the sender read it. The command has no effect if the reference has changed.
     pub extent: Extent,
-    /// The slots whose homes surely have nothing.
+    /// The slots whose assigned disks certainly lack the shard.
     pub slots: SlotSet,
 }
 
-/// An extent of which shards exist and that nothing names.
+/// An unreferenced extent that still has shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Orphan {
     /// The extent: its session has been fenced.
     pub id: ExtentId,
-    /// The placement group that its shards say.
+    /// The placement group recorded in its shards.
     pub pg: PgId,
-    /// The code that they say.
+    /// The profile recorded in its shards.
     pub profile: Profile,
 }
 
@@ -153,7 +155,7 @@ impl ShardCell {
     }
 }
 
-/// What a cell holds, summed up so that order does not matter.
+/// An order-independent checksum of the shards in a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CellSum {
     /// How many shards.
@@ -178,7 +180,7 @@ fn mixed(number: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// What an audit asks of a data node about one of its disks.
+/// An audit's query about one disk of a data node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskQuery {
     /// The sums of all its cells.
@@ -203,7 +205,7 @@ pub enum DiskQuery {
         disk: DiskId,
         /// The group.
         pg: PgId,
-        /// Its epoch as the audit has it: a node that knows another one does not answer.
+        /// The audit's epoch of the group. A node with another epoch refuses the query.
         pg_epoch: Epoch,
         /// The shards.
         shards: Vec<(ExtentId, Slot)>,
@@ -259,7 +261,7 @@ pub struct HeldShard {
 /// How a data node answers a [`DiskQuery`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskAnswer {
-    /// The sums of the cells that hold something, in order. What is damaged is not counted.
+    /// The sums of the non-empty cells, in order. Damaged shards are not counted.
     Cells(Vec<(ShardCell, CellSum)>),
     /// Shards, in the order of extent and slot.
     Shards(Vec<HeldShard>),

@@ -5,7 +5,7 @@ use crate::{BucketId, ClusterId, DiskId, Epoch, NodeId, PgId, Profile, Slot, Ver
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What a process does for the cluster; one may do all.
+/// A function of a node. One node may have all roles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -22,9 +22,9 @@ pub enum Role {
 pub struct Node {
     /// Its id.
     pub id: NodeId,
-    /// What people call it.
+    /// The display name.
     pub name: String,
-    /// Where it stands: what fails together.
+    /// The failure domain.
     pub zone: String,
     /// Where its internal port is reached: host:port.
     pub address: String,
@@ -43,14 +43,14 @@ pub enum DiskState {
     Suspect,
     /// Lost: its shards are rebuilt elsewhere. It rejoins if it returns intact.
     Dead,
-    /// Read, counted and written as before, while its slots leave it one after the other.
+    /// Read, counted and written while its slots move to other disks.
     Draining,
-    /// Gone from the cluster; no group names it. It never comes back as itself.
+    /// Removed for good. No group references it.
     Removed,
 }
 
 impl DiskState {
-    /// Whether what lies on it counts.
+    /// Whether its shards are read and count towards redundancy.
     pub fn is_read(self) -> bool {
         match self {
             Self::Healthy | Self::Suspect | Self::Draining => true,
@@ -74,7 +74,7 @@ pub struct Disk {
     pub id: DiskId,
     /// The node in which it is.
     pub node: NodeId,
-    /// Its size, which weighs it.
+    /// Its size, which is its weight in placement.
     pub capacity_bytes: u64,
     /// Raised whenever it is opened.
     pub incarnation: u64,
@@ -82,16 +82,16 @@ pub struct Disk {
     pub state: DiskState,
 }
 
-/// A placement group: the homes of the k+m slots, in order.
+/// A placement group: the disks assigned to the k+m slots, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementGroup {
     /// Its id: unique over all profiles.
     pub id: PgId,
     /// Its code.
     pub profile: Profile,
-    /// Grows with every change of homes.
+    /// Increases whenever the assignment changes.
     pub epoch: Epoch,
-    /// One disk a slot.
+    /// The assigned disk of each slot.
     pub homes: Vec<DiskId>,
     /// The slot that moves, and where to. At most one at a time.
     pub moving: Option<(Slot, DiskId)>,
@@ -100,7 +100,7 @@ pub struct PlacementGroup {
 }
 
 impl PlacementGroup {
-    /// Where new shards of a slot go: to its home, or to where it moves.
+    /// The disk for new shards of a slot: the target of its move, or else its assigned disk.
     pub fn written(&self, slot: Slot) -> Option<DiskId> {
         let target = self.target(slot).filter(|_| !bug!("written-to-the-old-home"));
         target.or_else(|| self.homes.get(usize::from(slot.0)).copied())
@@ -117,15 +117,15 @@ impl PlacementGroup {
         self.moving.filter(|(moving, _)| *moving == slot).map(|(_, disk)| disk)
     }
 
-    /// Whether a disk is one of its homes, or about to be one.
+    /// Whether a disk is assigned to a slot, or is the target of a move.
     pub fn names(&self, disk: DiskId) -> bool {
         self.homes.contains(&disk) || self.moving.is_some_and(|(_, to)| to == disk)
     }
 }
 
-/// So much further goes on what must never repeat, the epoch of the cluster map too, when a cluster goes on from a backup
-/// (`docs/adr/0024`): more than anything has been counted in the time that the backup lacks, a million a second for twelve days.
-/// There is room for thousands of restorations in numbers of 64 bits.
+/// A restore from backup advances every counter that must not repeat, including the map epoch, by
+/// this amount (`docs/adr/0024`). It exceeds any count since the backup (a million a second for
+/// twelve days), and 64 bits allow thousands of restores.
 pub const LOST: u64 = 1 << 40;
 
 /// The cluster map.
@@ -135,7 +135,7 @@ pub struct ClusterMap {
     pub cluster: ClusterId,
     /// Grows with every change.
     pub epoch: Epoch,
-    /// The profile of extents that are not small, where nothing else was asked for; `None` until there are disks.
+    /// The default profile for extents that are not small; `None` until there are disks.
     pub wide: Option<Profile>,
     /// Nodes by id.
     pub nodes: BTreeMap<NodeId, Node>,
@@ -143,17 +143,17 @@ pub struct ClusterMap {
     pub disks: BTreeMap<DiskId, Disk>,
     /// Placement groups by id.
     pub groups: BTreeMap<PgId, PlacementGroup>,
-    /// The profiles of buckets that have one of their own (`docs/adr/0030`). Like the next field they are none of a map's
-    /// bytes, which never change: they come beside them, in [`WholeMap`].
+    /// Per-bucket profiles (`docs/adr/0030`). The map's encoding is frozen, so this field and the
+    /// next are sent separately, in [`WholeMap`].
     #[serde(skip)]
     pub profiles: BTreeMap<BucketId, Profile>,
-    /// Groups that were struck off have ids below this, and no other group ever gets them.
+    /// Removed groups have ids below this. Their ids are never reused.
     #[serde(skip)]
     pub group_floor: PgId,
 }
 
 impl ClusterMap {
-    /// How often a cluster had gone on from a backup when its map was at this epoch.
+    /// The restore generation of a map epoch: the number of earlier restores from backup.
     pub fn restorations_at(epoch: Epoch) -> u64 {
         epoch.0 / LOST
     }
@@ -163,19 +163,19 @@ impl ClusterMap {
         self.disks.get(&disk).and_then(|disk| self.nodes.get(&disk.node))
     }
 
-    /// Whether what lies on a disk counts: it is known, and neither dead nor removed.
+    /// Whether a disk's shards count: the disk is known, and neither dead nor removed.
     pub fn is_read(&self, disk: DiskId) -> bool {
         self.disks.get(&disk).is_some_and(|disk| disk.state.is_read())
     }
 
-    /// Whether small extents of all buckets may have this profile: it is one of copies, and more than three of them are
-    /// what the whole cluster is to have, and not the wish of a bucket.
+    /// Whether small extents of any bucket may use this profile. It must consist of full copies,
+    /// and more than three copies qualify only as the cluster's default profile.
     pub fn is_for_small(&self, profile: Profile) -> bool {
         let is_of_all = profile.parity <= Profile::RS_1_2.parity || self.wide == Some(profile);
         profile.data == 1 && is_of_all
     }
 
-    /// Whether a group was struck off: it was closed, and nothing was in it.
+    /// Whether a group was removed, after being closed and emptied.
     pub fn is_struck_off(&self, group: PgId) -> bool {
         group < self.group_floor && !self.groups.contains_key(&group)
     }
@@ -191,7 +191,7 @@ impl Versioned for ClusterMap {
     const VERSION: u8 = 1;
 }
 
-/// The cluster map with what does not lie in its bytes, both of the same epoch.
+/// The cluster map with the fields that its encoding omits, all of one epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WholeMap {
     map: ClusterMap,
@@ -213,10 +213,10 @@ impl From<WholeMap> for ClusterMap {
     }
 }
 
-/// A committed change of the placement groups: what differs, never the whole.
+/// An incremental change to the placement groups.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PlacementDiff {
-    /// The map's epoch that it was computed from: another one refuses it.
+    /// The map epoch it was computed from. It is refused at any other epoch.
     pub base: Epoch,
     /// The profile for extents that are not small, from now on.
     pub wide: Option<Profile>,
@@ -228,7 +228,7 @@ pub struct PlacementDiff {
     pub closed: Vec<PgId>,
 }
 
-/// One step of a slot's move, judged by the epoch of its group: whatever was decided from an older one is refused.
+/// One step of a slot's move. It is refused if it was planned at an older epoch of the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SlotMove {
     /// The group.

@@ -1,20 +1,21 @@
-//! How a value becomes bytes: one version byte, then postcard.
+//! The encoding of values: one version byte, then postcard.
 //!
-//! postcard is compact and not self-describing, so the rules of change are strict: fields and enum variants are only
-//! ever appended under a new version, and `decode_old` keeps reading what earlier versions wrote. Operations, queries and
-//! their answers are the exception: variants are appended under the same version, so that releases run mixed. What not
-//! all of them know gets into no log (`ApplyVersions`), and a query that a node does not know is refused.
+//! postcard is not self-describing, so fields and enum variants may only be appended, under a new
+//! version, and `decode_old` keeps reading earlier versions. Operations, queries and their answers
+//! are the exception: variants are appended under the same version, so that releases can run mixed.
+//! An operation enters a log only once all nodes support it (`ApplyVersions`), and a node refuses
+//! an unknown query.
 
 use serde::{Serialize, de::DeserializeOwned};
 
 /// A type that is stored or sent, and so carries its version.
 pub trait Versioned: Serialize + DeserializeOwned {
-    /// What an error calls it.
+    /// The type's name in errors.
     const NAME: &'static str;
     /// The newest version that this binary writes.
     const VERSION: u8;
 
-    /// The version under which this value is written: an earlier one where that can say it.
+    /// The version in which this value is written: an earlier one if that can represent it.
     fn version(&self) -> u8 {
         Self::VERSION
     }

@@ -1,4 +1,4 @@
-//! Collecting what nothing names any more: what a range's leader asks of the data nodes.
+//! Garbage collection: a range leader's requests to delete unreferenced shards.
 
 use crate::{DiskId, ExtentId, KeyPoint, Slot, Versioned};
 use serde::{Deserialize, Serialize};
@@ -17,8 +17,8 @@ pub struct ShardName {
     pub slot: Slot,
 }
 
-/// Asks a data node to delete shards of extents that wait in a range's gc queue. The node believes the range, not the
-/// caller: it asks whether they do (D2).
+/// Asks a data node to delete shards of extents in a range's gc queue. The node first confirms with
+/// the range that they are queued (D2).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CollectShards {
     /// A point of the range in whose queue the extents are.

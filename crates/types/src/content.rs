@@ -39,15 +39,15 @@ pub struct Extent {
     pub cell_bytes: u32,
     /// Its content's length.
     pub length: u64,
-    /// The slots that nobody had acknowledged at commit.
+    /// The slots that were unacknowledged at commit.
     pub missing: SlotSet,
-    /// Whose it is.
+    /// Whether it is shared.
     pub ownership: Ownership,
     /// CRC64-NVME of its content.
     pub crc64: u64,
 }
 
-/// Who names an extent: where its record is found.
+/// Locates the record that references an extent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExtentOwner {
     /// A plain object.
@@ -111,7 +111,7 @@ pub struct MissingExtent {
 pub struct Content {
     /// Its extents, in order.
     pub extents: Vec<Extent>,
-    /// The bytes behind the last extent: at most [`INLINE_BYTES_MAX`].
+    /// The inline bytes after the last extent: at most [`INLINE_BYTES_MAX`].
     pub tail: Bytes,
 }
 
@@ -136,7 +136,7 @@ pub enum Piece {
     Inline {
         /// Where in the object they begin.
         offset: u64,
-        /// They themselves.
+        /// The bytes.
         bytes: Bytes,
     },
 }

@@ -1,20 +1,21 @@
-//! Garbage that stays on the disks, because a backup of the metadata names it (`docs/adr/0024`).
+//! Garbage that is retained because a metadata backup references it (`docs/adr/0024`).
 
 use crate::{Generation, Interval, KeyPoint};
 use serde::{Deserialize, Serialize};
 
-/// From this key up to that of the next one, what was freed behind a generation of the range there is not deleted.
+/// From this key to that of the next entry, extents freed after a generation are retained.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptFrom {
     /// The first key.
     pub at: KeyPoint,
-    /// What was freed up to this one was freed before the backup, and may go.
+    /// Extents freed up to this generation were freed before the backup, and may be deleted.
     pub generation: Generation,
 }
 
 impl KeptFrom {
-    /// Up to which generation the garbage of an interval may go. `kept`: by their keys; none: nothing is kept. A range counts
-    /// on where the one that it was a part of has stopped, so that this holds for what has split since, too.
+    /// The generation up to which an interval's garbage may be deleted. `kept` is sorted by key; if
+    /// it is empty, nothing is retained. Both sides of a split continue the parent's generation, so
+    /// the result also holds for ranges that have split since.
     pub fn may_go_up_to(kept: &[Self], interval: &Interval) -> Generation {
         let ends = kept.iter().skip(1).map(|next| Some(&next.at)).chain([None]);
         let begins_inside = |at: &KeyPoint| interval.end.as_ref().is_none_or(|end| at < end);

@@ -1,5 +1,5 @@
-//! Names that come from outside, parsed once at the door: [`BucketName`], [`ObjectKey`]. And where a key lies among
-//! the ranges: [`KeyPoint`], [`Interval`].
+//! Validated names ([`BucketName`], [`ObjectKey`]) and positions in the key space ([`KeyPoint`],
+//! [`Interval`]).
 
 use crate::BucketId;
 use serde::{Deserialize, Serialize};
@@ -113,7 +113,7 @@ impl KeyPoint {
 pub struct Interval {
     /// The first point inside.
     pub start: KeyPoint,
-    /// The first point behind.
+    /// The exclusive end.
     pub end: Option<KeyPoint>,
 }
 
@@ -136,7 +136,7 @@ impl Interval {
         self.end.as_ref().is_some_and(|end| *end <= self.start)
     }
 
-    /// What of it lies outside of `other`: nothing, one part, or one on each side.
+    /// The parts outside `other`: none, one, or one on each side.
     pub fn without(&self, other: &Self) -> Vec<Self> {
         if other.is_empty() {
             return vec![self.clone()];

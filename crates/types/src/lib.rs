@@ -1,11 +1,10 @@
-//! The words of the house: ids, epochs, keys, sizes, records, operations and the shape of the cluster map.
+//! Shared types: ids, epochs, keys, sizes, records, operations and the cluster map.
 //!
-//! Nothing here does I/O, reads a clock or needs a runtime. Every type that is stored or sent implements
-//! [`Versioned`] (or lies inside one that does): its bytes begin with its version, and the bytes of every version
-//! that was ever written stay decodable (`docs/formats/`).
+//! Nothing here does I/O, reads a clock or needs a runtime. Every type that is stored or sent
+//! implements [`Versioned`] (or is part of one that does): its encoding begins with its version,
+//! and every version ever written stays decodable (`docs/formats/`).
 //!
-//! What it leaves out: how rows are keyed (crate `catalog`), how placements are found (`placement`), what S3 calls
-//! things (`s3`).
+//! Row keys are defined in the crate `catalog`, placement in `placement`, and S3's names in `s3`.
 
 pub mod access;
 pub mod access_log;

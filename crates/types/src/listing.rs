@@ -1,4 +1,4 @@
-//! Listing the shards that a disk has of one slot: what a move begins with.
+//! Lists a disk's shards of one slot, as the first step of a move.
 
 use crate::{BucketId, DiskId, Epoch, ExtentId, PgId, Profile, Slot, Versioned};
 use serde::{Deserialize, Serialize};
@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 /// The most shards of one page.
 pub const LISTED_SHARDS_MAX: u32 = 4096;
 
-/// Asks a data node for the shards of one slot of a group on one of its disks, in the order of their extents.
+/// Asks a data node for the shards of one slot of a group on one disk, in extent order.
 ///
-/// The answer is also an acknowledgement: from it on the node refuses writes to the group under an epoch older than this
-/// one, and none that had begun is still open. So whatever such a write has stored there is in the list, or was before
-/// the answer.
+/// The answer also acknowledges the epoch: the node refuses writes to the group under an older
+/// epoch from then on, and has none in progress. Every shard of such a write was therefore stored
+/// before the listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListShards {
     /// The disk.
@@ -21,7 +21,7 @@ pub struct ListShards {
     pub slot: Slot,
     /// The group's epoch that is to be acknowledged.
     pub epoch: Epoch,
-    /// Behind this extent.
+    /// The page starts after this extent.
     pub after: Option<ExtentId>,
     /// At most so many, and at most [`LISTED_SHARDS_MAX`].
     pub limit: u32,

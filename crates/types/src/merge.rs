@@ -1,4 +1,4 @@
-//! A small range ends, and its left neighbour takes its keys (`docs/adr/0025`).
+//! Range merges: a small range ends, and its left neighbour takes its keys (`docs/adr/0025`).
 
 use crate::{
     ApplyVersions, BucketId, BucketRow, Epoch, Generation, RangeDescriptor, RangeId, Refusal,
@@ -6,33 +6,33 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// From these on ranges may be merged.
+/// The first apply versions that support merges.
 pub const MERGE_VERSIONS: ApplyVersions = ApplyVersions { root: 4, ranges: 4 };
 
-/// What a range leaves behind that has ended. It has no objects; but what it has refused must stay refused, and the order
-/// of versions goes on from its own (C6, C9, C11).
+/// The merge state that an ended range passes to its neighbour, so that refusals stay in force and
+/// generations keep increasing (C6, C9, C11). It contains no objects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Estate {
-    /// The range as it was: nobody is answered any more who knows it so.
+    /// The range's last descriptor. Requests that use it are no longer served.
     pub range: RangeDescriptor,
     /// That of its latest operation.
     pub generation: Generation,
-    /// The latest proposer's clock that it has seen.
+    /// The latest proposer time that the range has seen.
     pub time_ms: u64,
-    /// Sessions below are refused,
+    /// Lower sessions are refused, unless listed in `living`.
     pub floor: SessionId,
-    /// except these.
+    /// The live sessions below `floor`.
     pub living: Vec<SessionId>,
-    /// The buckets as it knows them: fences too.
+    /// The range's bucket rows, including fences.
     pub buckets: Vec<BucketRow>,
 }
 
 /// See [`crate::RangeOp::Join`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Join {
-    /// The epoch of the range that takes the keys, as this was decided from: at another one it is refused.
+    /// The expected epoch of the receiving range. The command is refused at any other.
     pub base: Epoch,
-    /// What is taken.
+    /// The merge state of the ended range.
     pub estate: Estate,
 }
 
@@ -47,12 +47,12 @@ pub struct MergeDone {
     pub gone: RangeId,
 }
 
-/// How far the merges of a range are.
+/// The progress of a range's merges.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MergeState {
-    /// It has ended, and leaves this.
+    /// The merge state, if the range has ended.
     pub ended: Option<Box<Estate>>,
-    /// It has taken the keys of another one, and the root's directory may not know it yet.
+    /// A completed merge that the root's directory may not have recorded yet.
     pub untold: Option<MergeDone>,
     /// Why it cannot end now; `None`: it can.
     pub in_use: Option<String>,

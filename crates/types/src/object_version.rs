@@ -1,14 +1,14 @@
-//! Which version of a key is meant, where its bucket keeps versions, or did (`docs/adr/0023`).
+//! Version ids, for buckets with enabled or suspended versioning (`docs/adr/0023`).
 
 use crate::{Generation, ObjectId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Names one version of a key for ever: 32 hexadecimal digits.
+/// Permanently identifies one version of a key: 32 hexadecimal digits.
 ///
-/// The tag keeps an id of another key, or of a bucket that had the name before, from naming something else: generations
-/// are only numbers of a range.
+/// Generations are unique only within a range. The tag prevents a match with an id from another
+/// key, or from an earlier bucket of the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VersionId {
     /// The generation at which the version was committed.
@@ -35,9 +35,9 @@ impl fmt::Display for VersionId {
 /// A version of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum VersionName {
-    /// The one that was written while the bucket kept none: a key has at most one.
+    /// The version written while versioning was not enabled. A key has at most one.
     Null,
-    /// One that was written while it did.
+    /// A version written while versioning was enabled.
     Id(VersionId),
 }
 

@@ -1,7 +1,7 @@
-//! The operations of a range: what a command asks, and what it came to.
+//! The commands of a range, and their outcomes.
 //!
-//! A command ends in one of three ways: applied, refused (surely not applied), or unknown. Only the first two are
-//! values here; unknown is what a caller is left with when no answer arrives (C7).
+//! A command is applied, refused (certainly not applied), or unknown. The last has no value here:
+//! it means that no answer arrived (C7).
 
 use crate::{
     Attributes, BucketId, ChangeAttribute, Checksum, Content, Description, Epoch, Estate, Etag,
@@ -11,7 +11,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Who sends a command, and what makes it happen at most once.
+/// Identifies a command's sender and sequence number, for at-most-once execution.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     /// The gateway session.
@@ -24,10 +24,10 @@ pub struct Caller {
     pub base_index: u64,
 }
 
-/// One command to a range. What must be the same on every replica (time, ids) is in it (R9).
+/// One command to a range. It carries every nondeterministic input, such as times and ids (R9).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// Who sends it. `None` for the cluster's own duties, which are idempotent by what they say.
+    /// The sender. `None` for commands of background workers, which are idempotent.
     pub caller: Option<Caller>,
     /// What it asks.
     pub op: RangeOp,
@@ -53,9 +53,9 @@ pub enum RangeOp {
     /// The command that the caller numbered `seq` was given up before it was proposed: if the log has not seen it, it
     /// never happens, and its extents go to the gc queue.
     Abandon(Abandon),
-    /// Installs what apply judges about a bucket, if it is newer.
+    /// Installs a bucket row, if it is newer.
     SetBucket(BucketRow),
-    /// "Empty? Then refuse this bucket from now on." What is left of it, its open uploads, is aborted.
+    /// If the bucket is empty, refuses further operations on it and aborts its open uploads.
     FenceBucket {
         /// The bucket.
         bucket: BucketId,
@@ -76,7 +76,7 @@ pub enum RangeOp {
         /// But these still live.
         living: Vec<SessionId>,
     },
-    /// These extents have been deleted on every home that answered.
+    /// These extents were deleted on every assigned disk that answered.
     CollectDone {
         /// The extents.
         extents: Vec<ExtentId>,
@@ -90,24 +90,25 @@ pub enum RangeOp {
     ReportHash,
     /// Shards that were missing are on stable storage now.
     Repaired {
-        /// The extent as the repairer saw it: where it is named otherwise by now, nothing is changed.
+        /// The extent as the sender read it. The command has no effect if the reference has
+        /// changed.
         extent: Extent,
         /// The slots that are no longer missing.
         slots: SlotSet,
     },
-    /// Shards of an extent are gone from their homes, although the record names them.
+    /// Shards of a referenced extent are missing from their assigned disks.
     MarkLost(Box<MarkLost>),
-    /// Extents that nothing names: to the gc queue with them. Only of sessions that this range refuses.
+    /// Adds unreferenced extents to the gc queue. Their sessions must be fenced in this range.
     QueueOrphans {
         /// The extents.
         orphans: Vec<Orphan>,
     },
     /// The content of an extent, written again under another code, takes its place.
     Recode(Box<Recode>),
-    /// The range is to be split: from now on every entry keeps up what its right side will need.
+    /// Prepares a split. Every later entry also maintains the state that the right side will need.
     PrepareSplit(SplitAt),
-    /// Some more rows of the right side are counted or copied; after a split, some that are not this range's any more
-    /// are removed.
+    /// Counts or copies more rows of the right side. After the split, removes rows that the range
+    /// no longer owns.
     StepSplit,
     /// The right side of a prepared split is a range of its own from this entry on.
     Split(SplitAt),
@@ -120,8 +121,9 @@ pub enum RangeOp {
     DeleteVersion(DeleteVersion),
     /// Changes the slice of a bucket's quota. Done once under its number.
     ChangeSlice(SliceStep),
-    /// This range ends, if it holds nothing: from now on it refuses everybody. Answered by [`Applied::Ended`], also again;
-    /// by another one, which has its keys by then, as done.
+    /// Ends this range if it is empty; it then refuses all requests. The result is
+    /// [`Applied::Ended`], also on a retry. A range that has since taken over the keys reports the
+    /// command as done.
     End(RangeId),
     /// The keys of the right neighbour, which has ended, are this range's from now on.
     Join(Box<Join>),
@@ -182,7 +184,7 @@ pub enum RangeOp {
     MoveInline(Box<ExtentOwner>, Content),
 }
 
-/// The condition of a write, judged where the write is ordered (C3).
+/// The condition of a write, evaluated during apply (C3).
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum WriteCondition {
     /// None.
@@ -350,27 +352,27 @@ pub struct Abandon {
     pub at: KeyPoint,
     /// The seq under which it would have been sent. The abandoning command is sent under this seq itself.
     pub seq: u64,
-    /// What it would have named.
+    /// The content that the command would have referenced.
     pub content: Content,
 }
 
 /// See [`RangeOp::Recode`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recode {
-    /// Who names the extent.
+    /// The record that references the extent.
     pub owner: ExtentOwner,
-    /// The extent as it was seen: where it is named otherwise by now, nothing is changed.
+    /// The extent as the sender read it. The command has no effect if the reference has changed.
     pub extent: Extent,
     /// The copy: one extent of the same length and checksum.
     pub content: Content,
 }
 
-/// What apply judges about a bucket, as a range knows it.
+/// A range's copy of the bucket state that apply depends on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketRow {
     /// The bucket.
     pub bucket: BucketId,
-    /// Grows with every change of what is judged.
+    /// Increases with every change of the row.
     pub epoch: Epoch,
     /// Whether it takes operations.
     pub state: BucketState,
@@ -390,15 +392,15 @@ pub enum BucketState {
 /// Whether a bucket keeps versions. A range applies others than `Off` from version 3 of apply on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Versioning {
-    /// It never did.
+    /// Never enabled.
     Off,
-    /// It does.
+    /// Enabled.
     On,
-    /// It did.
+    /// Enabled earlier, now suspended.
     Suspended,
 }
 
-/// What a command came to.
+/// The outcome of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// It was applied.
@@ -460,7 +462,7 @@ pub enum Applied {
     },
     /// A slice of a quota has changed.
     SliceChanged(SliceChanged),
-    /// The range has ended, and leaves this.
+    /// The range has ended, with this merge state.
     Ended(Box<Estate>),
     /// An attribute was set or removed.
     AttributeChanged {
@@ -539,10 +541,10 @@ pub enum Refusal {
     /// With these slots the extent would miss more than it can.
     #[error("too few shards would remain to read the extent")]
     TooFewLeft,
-    /// The session of an orphan is not refused here, so that it may still be named.
+    /// An orphan's session is not fenced here, so the extent may still become referenced.
     #[error("the gateway session that wrote the extent is still active in this range")]
     SessionLives,
-    /// What was called an orphan is named here.
+    /// A supposed orphan is referenced here.
     #[error("the extent is still referenced by this range")]
     ExtentNamed,
     /// One split at a time, and its rows are removed before the next.
@@ -554,7 +556,7 @@ pub enum Refusal {
     /// One side would be empty.
     #[error("the range cannot be split there: choose a key inside the range, after its first key")]
     BadSplitPoint,
-    /// Both sides begin with the members of the range: they have to be settled.
+    /// The range's membership is changing. Both sides of a split inherit it, so it must be stable.
     #[error("the range's replicas are being changed: try again later")]
     MembersChanging,
     /// The range's slice of the bucket's quota has no room for it: get a grant, and send it again.
@@ -564,7 +566,7 @@ pub enum Refusal {
     NoRoom {
         /// By how much the bucket would grow.
         growth: u64,
-        /// How much of that the slice lacks; 0: it would be enough, but the range has to ask.
+        /// The shortfall of the slice. 0: the slice suffices, but the range must request a grant.
         lacking: u64,
     },
     /// A later step has changed the slice already.
@@ -640,13 +642,13 @@ pub enum Refusal {
 /// What keeps a range from ending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum InUse {
-    /// Objects, versions, uploads, or what is kept for a while of those that were completed, and of deletes.
+    /// Objects, versions, uploads, or temporary records of completed uploads and of deletes.
     #[error("it has objects, versions, or uploads that are open or were completed within 7 days")]
     Objects,
     /// Extents in its gc queue, or in its repair index.
     #[error("it has extents waiting for deletion or repair")]
     Extents,
-    /// More than its neighbour could be told of.
+    /// More bucket rows than a merge can pass on.
     #[error("it holds state for too many buckets")]
     Buckets,
     /// A slice of the quota of a bucket.
@@ -659,10 +661,10 @@ pub enum InUse {
 pub struct Batch {
     /// The range's epoch under which the batch was proposed.
     pub epoch: Epoch,
-    /// Cluster time as the proposer knows it, in milliseconds since 1970; 0: it does not. What expires goes by the latest of
-    /// these.
+    /// The proposer's cluster time in milliseconds since 1970; 0 if unknown. Expiry uses the latest
+    /// such time.
     pub proposed_ms: u64,
-    /// The commands: each is judged by itself.
+    /// The commands. Each is evaluated separately.
     pub commands: Vec<Command>,
 }
 
@@ -679,10 +681,11 @@ impl Versioned for Command {
 /// What a sent command is answered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandReply {
-    /// The log index at which it was applied: the caller's next `base_index`. 0: another command had done the same before. The log
-    /// does not know this one: what it names is still its caller's to abandon, and an earlier send of it may still be applied.
+    /// The log index at which the command was applied: the caller's next `base_index`. 0 means that
+    /// an earlier command had the same effect and this one is not in the log. The caller must then
+    /// still abandon its extents, and an earlier send may still be applied.
     pub index: u64,
-    /// What it came to.
+    /// The outcome.
     pub outcome: Outcome,
 }
 

@@ -4,7 +4,7 @@ use crate::{Slot, bug};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// How an extent is coded: `data` cells and `parity` cells a stripe. What is read as one has a code: no others are decoded.
+/// An erasure code with `data` and `parity` cells per stripe. Decoding rejects unsupported pairs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Shards")]
 pub struct Profile {
@@ -157,7 +157,7 @@ mod tests {
         );
     }
 
-    /// Whoever reads an extent makes the code that its record says.
+    /// Readers build their codec from the profile in the extent's record.
     #[test]
     fn l1_numbers_that_have_no_code_are_not_decoded_as_a_profile() {
         let read = |data: u8, parity: u8| postcard::from_bytes::<Profile>(&[data, parity]);

@@ -89,9 +89,9 @@ pub enum RangeQuery {
         /// The bucket.
         bucket: BucketId,
     },
-    /// What the range names, in the direction in which names move.
+    /// An audit scan of the range's extent references, in the direction in which references move.
     Inventory {
-        /// Behind this; `None`: from the start.
+        /// The scan resumes after this position; `None` starts it.
         after: Option<InventoryPosition>,
         /// At most about so many extents: an entry is given whole.
         limit: u32,
@@ -234,9 +234,9 @@ pub enum RangeAnswer {
     Object {
         /// Its record.
         record: Box<ObjectRecord>,
-        /// The bytes of the span: first, and first behind. Equal where nothing was asked for.
+        /// The offset of the span's first byte. Equal to `to` if no bytes were requested.
         from: u64,
-        /// First behind.
+        /// The offset after the last byte.
         to: u64,
         /// Where they lie: at most [`PIECES_MAX`]; the rest is asked for by [`RangeQuery::Pieces`].
         pieces: Vec<Piece>,
@@ -285,7 +285,7 @@ pub enum RangeAnswer {
     },
     /// The read could not be done.
     Refused(QueryRefusal),
-    /// What the range names.
+    /// A page of an audit scan.
     Inventory {
         /// Some of it.
         entries: Vec<InventoryEntry>,
@@ -294,7 +294,7 @@ pub enum RangeAnswer {
     },
     /// How far the splits of the range are.
     SplitState(SplitState),
-    /// Where half of the objects lie before; `None`: there are fewer than two.
+    /// The median key; `None` if there are fewer than two objects.
     Middle(Option<KeyPoint>),
     /// A version of an object.
     Version {
@@ -302,9 +302,9 @@ pub enum RangeAnswer {
         record: Box<ObjectRecord>,
         /// Which version it is.
         version: VersionName,
-        /// The bytes of the span: first, and first behind. Equal where nothing was asked for.
+        /// The offset of the span's first byte. Equal to `to` if no bytes were requested.
         from: u64,
-        /// First behind.
+        /// The offset after the last byte.
         to: u64,
         /// Where they lie: at most [`PIECES_MAX`]; the rest is asked for by [`RangeQuery::VersionPieces`].
         pieces: Vec<Piece>,
@@ -383,8 +383,8 @@ pub enum ListEntry {
     CommonPrefix(Vec<u8>),
 }
 
-/// What a list rolls a key up to: the prefix and what follows it up to and with the first delimiter. `None`: the key is listed
-/// itself.
+/// The common prefix under which a key is listed: up to and including the first delimiter after the
+/// prefix. `None` if the key itself is listed.
 pub fn common_prefix<'k>(
     key: &'k [u8],
     prefix: &[u8],

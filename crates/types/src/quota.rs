@@ -1,8 +1,8 @@
-//! The quota of a bucket: how many bytes it may hold, and how ranges share that (`docs/adr/0027`).
+//! Bucket quotas, and their division among ranges (`docs/adr/0027`).
 //!
-//! Each range holds a *slice* of the quota and judges its writes by it alone. The sum of the slices is what the root has
-//! granted. A slice changes by numbered steps, one at a time in a bucket: the root notes the step, a range does it, the
-//! root learns what it came to. Whoever finds a step that was begun may end it.
+//! Each range checks writes only against its own *slice* of the quota. The slices sum to the root's
+//! grant. They change in numbered steps, one at a time per bucket: the root records the step, a
+//! range applies it, and the root records the result. Any node may complete a pending step.
 
 use crate::{BucketId, KeyPoint, Versioned};
 use serde::{Deserialize, Serialize};
@@ -18,9 +18,9 @@ pub struct BucketQuota {
     pub granted: u64,
     /// The number of the latest step: it only grows.
     pub number: u64,
-    /// The step that has begun and may not have been done. No other begins before it has ended.
+    /// The pending step. No other begins until it has ended.
     pub step: Option<SliceStep>,
-    /// Whether the next range follows when that step has ended: the limit has changed, and every range is to hear of it.
+    /// Whether a step for the next range follows, to propagate a changed limit to every range.
     pub walks: bool,
 }
 
@@ -44,7 +44,8 @@ impl Versioned for BucketQuota {
 /// One change of the slice of one range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SliceStep {
-    /// The range that holds this point, or whatever holds it by then: it has inherited which steps were done.
+    /// Selects the range that holds this point when the step is applied. Ranges inherit the record
+    /// of applied steps.
     pub at: KeyPoint,
     /// Every step of a bucket has its own.
     pub number: u64,
@@ -60,19 +61,19 @@ pub const LAST_SLICE_STEP: u64 = u64::MAX;
 pub enum SliceChange {
     /// So many bytes more.
     Grant(u64),
-    /// All that is not used is given back, and whatever makes the range grow has to ask first. A range that had no slice has
-    /// one from now on.
+    /// Returns all unused bytes, so that any growth needs a grant. Creates the slice if the range
+    /// has none.
     Recall,
     /// There is no limit any more.
     End,
 }
 
-/// What a step has made of a slice: bytes. Where there is no limit they are 0.
+/// The size of a slice around a step, in bytes; 0 if there is no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SliceChanged {
-    /// Before it.
+    /// Before the step.
     pub was: u64,
-    /// Behind it.
+    /// After the step.
     pub is: u64,
 }
 

@@ -4,16 +4,16 @@ use crate::{Epoch, Interval, KeyPoint, NodeId, RangeDescriptor, RangeId, Version
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// So many voters a range has at most. More would make every write wait for more nodes, and survive no fault that these do not.
-/// The root's apply judges by it: it is frozen.
+/// The most voters of a range. More would slow every write without a useful gain in fault
+/// tolerance. The root's apply depends on this value, so it is frozen.
 pub const VOTERS_MAX: usize = 7;
 
-/// A change of the nodes that hold a range: some come, some go, or some take the place of others. It is made as one.
+/// An atomic membership change that adds, removes or replaces voters of a range.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReplicaMove {
     /// The range.
     pub range: RangeId,
-    /// Voters that are not to be any more.
+    /// The voters to remove.
     pub from: Vec<NodeId>,
     /// Nodes that are to be voters.
     pub to: Vec<NodeId>,
@@ -46,7 +46,7 @@ impl fmt::Display for ReplicaMove {
 /// A range, as the root's directory has it, and what is changing of its voters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeReplicas {
-    /// The range. Of the root itself only id and voters say something.
+    /// The range. For the root, only the id and the voters are meaningful.
     pub range: RangeDescriptor,
     /// The move that has begun.
     pub moving: Option<ReplicaMove>,
@@ -83,7 +83,7 @@ pub struct ReplicaDirectory {
 }
 
 impl RangeDescriptor {
-    /// The root's own group: its interval says nothing, no key of an object lies in it.
+    /// The descriptor of the root range. It holds no object keys, so its interval is meaningless.
     pub fn root(voters: Vec<NodeId>) -> Self {
         let interval = Interval { start: KeyPoint::least(), end: Some(KeyPoint::least()) };
         Self { id: RangeId::ROOT, epoch: Epoch(0), interval, voters }
