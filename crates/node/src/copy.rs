@@ -28,7 +28,7 @@ use crate::wanted::{
     Listing, Lists, NotListed, Wanted, can_be_computed, count_missing, losses, wanted,
 };
 use ashlar_client::{Client, Column, ColumnFailure, Failure, ShardError};
-use ashlar_host::{Clock, Host, Meter, Monotonic};
+use ashlar_host::{Backoff, Clock, Host, Meter, Monotonic};
 use ashlar_store::{SMALL_SHARD_BYTES_END, ShardKey, ShardMeta, Store, StoreError};
 use ashlar_types::{
     Cause, ClusterMap, DiskAnswer, DiskId, DiskQuery, DiskState, Epoch, ExtentId,
@@ -57,9 +57,8 @@ const BAND_BYTES: u64 = 256 << 10;
 pub(crate) const BLOCK_BYTES: u64 = ashlar_types::BLOCK_BYTES as u64;
 /// Concurrent listings in the search for shards that cannot be reconstructed.
 const LISTS_AT_ONCE: usize = 32;
-/// The initial delay between attempts at a move. It doubles up to [`AGAIN_AFTER_MAX`].
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(10);
+/// The delays between attempts at a move.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// The cluster operations that a move needs: access to other disks, and requests to the root.
@@ -522,7 +521,7 @@ impl DataNode {
     async fn take_in_slot(&self, step: SlotMove, source: &dyn MoveSource) -> SlotMove {
         // Before any listing, so that every deletion is either recorded or reflected in the lists.
         self.incoming.begin(step);
-        let (mut pause, mut refusals) = (AGAIN_AFTER, Refusals::default());
+        let (mut backoff, mut refusals) = (BACKOFF, Refusals::default());
         while self.moves_to_here(&self.map()).contains(&step) {
             let taken = self.incoming.copied_bytes(step.to);
             match self.try_to_copy(step, source).await {
@@ -546,9 +545,8 @@ impl DataNode {
                     tokio::select! {
                         biased;
                         () = self.group_comes_to(step.group, step.epoch.next()) => {}
-                        () = self.host.clock.sleep(pause) => {}
+                        () = self.host.clock.sleep(backoff.fail()) => {}
                     }
-                    pause = (pause * 2).min(AGAIN_AFTER_MAX);
                 }
             }
         }

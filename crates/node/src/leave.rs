@@ -26,7 +26,7 @@ use crate::gate::SlotPlace;
 use crate::pace::Priority;
 use crate::wanted::Wanted;
 use crate::{DataNode, Stores};
-use ashlar_host::Monotonic;
+use ashlar_host::{Backoff, Monotonic};
 use ashlar_store::{ShardKey, ShardMeta, Store, StoreError};
 use ashlar_types::{ClusterMap, DiskId, Epoch, ExtentId, bug};
 use futures::future::BoxFuture;
@@ -40,9 +40,8 @@ use std::time::Duration;
 /// decode. Later readers fall back to other disks.
 const GRACE: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The initial delay between attempts to delete a slot. It doubles up to [`AGAIN_AFTER_MAX`].
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(60);
+/// The delays between attempts to delete a slot.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// The shards deleted in one batch, during which the slot is closed to writes.
 const DROPPED_AT_ONCE: usize = 1000;
 /// The size of one read when a shard is verified.
@@ -51,17 +50,16 @@ const PIECE_BYTES: u64 = 256 << 10;
 /// The schedule for deleting a slot.
 struct Leaving {
     due: Monotonic,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Leaving {
     fn since(now: Monotonic) -> Self {
-        Self { due: now + GRACE, pause: AGAIN_AFTER }
+        Self { due: now + GRACE, backoff: BACKOFF }
     }
 
     fn put_off(&mut self, now: Monotonic) {
-        self.due = now + self.pause;
-        self.pause = (self.pause * 2).min(AGAIN_AFTER_MAX);
+        self.due = now + self.backoff.fail();
     }
 }
 

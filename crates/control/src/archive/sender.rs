@@ -6,7 +6,7 @@ use super::link::{Link, PROBE_EVERY};
 use super::peers::{Peers, find, successors};
 use super::progress::{CopyProgress, LedRange};
 use super::protocol::{Action, Fault, StoreRequest};
-use ashlar_host::Monotonic;
+use ashlar_host::{Backoff, Monotonic};
 use ashlar_meta::archive::{Base, CopyState};
 use ashlar_types::{DiskId, Epoch, RangeId, bug};
 use bytes::Bytes;
@@ -18,8 +18,7 @@ use tokio::sync::Semaphore;
 
 /// A segment of this size gets its own sync, instead of being written twice.
 const DIRECT_BYTES: usize = 256 << 10;
-const RETRY_MIN: Duration = Duration::from_millis(500);
-const RETRY_MAX: Duration = Duration::from_secs(4);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
 /// After a base did not fit, the next attempt waits a second for each so many bytes that were sent in vain.
 const WASTED_BYTES_PER_SECOND: u64 = 256 << 10;
 const COMPACT_RETRY: Duration = Duration::from_secs(30);
@@ -64,7 +63,7 @@ impl<'a> Sender<'a> {
     }
 
     async fn keep_current(&self) {
-        let (clock, mut retry) = (&self.peers.host.clock, RETRY_MIN);
+        let (clock, mut backoff) = (&self.peers.host.clock, BACKOFF);
         let mut invalidated = self.link.invalidated.subscribe();
         let (mut probes, mut uses_link) = (true, false);
         loop {
@@ -79,7 +78,7 @@ impl<'a> Sender<'a> {
                 Ok(last) => {
                     self.publish(|copy| *copy = CopyProgress { last: Some(last), fault: None });
                     let more = self.led.until(|progress| (progress.cleared > last).then_some(()));
-                    retry = RETRY_MIN;
+                    backoff.reset();
                     probes = if uses_link {
                         tokio::select! {
                             biased;
@@ -97,8 +96,8 @@ impl<'a> Sender<'a> {
                         copy.fault =
                             Some((copy.fault.take().map_or(now, |(since, _)| since), fault));
                     });
-                    clock.tick(retry).await;
-                    (probes, retry) = (true, RETRY_MAX.min(retry * 2));
+                    clock.tick(backoff.fail()).await;
+                    probes = true;
                 }
             }
         }

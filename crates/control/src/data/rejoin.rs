@@ -3,7 +3,7 @@
 use crate::data::audit::references::referenced;
 use anyhow::{Error, Result, bail, ensure};
 use ashlar_client::{Client, Failure};
-use ashlar_host::{Host, Monotonic};
+use ashlar_host::{Backoff, Host, Monotonic};
 use ashlar_node::{DataNode, DiskCondition, Leftovers};
 use ashlar_types::{Disk, DiskId, DiskState, INCIDENT_VERSIONS, RootOp, RootRefusal};
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,7 +106,8 @@ impl Rejoiner {
     }
 
     async fn keep_salvaging(&self) -> Infallible {
-        let (mut finished, mut pause) = (BTreeSet::new(), CHECK_INTERVAL);
+        let (mut finished, mut backoff) =
+            (BTreeSet::new(), Backoff::new(CHECK_INTERVAL, SALVAGE_PAUSE_MAX));
         loop {
             let (stores, mut pending) = (self.data.stores(), Vec::new());
             for &disk in stores.keys() {
@@ -123,8 +124,7 @@ impl Rejoiner {
             {
                 tracing::warn!(%error, "cannot check the old shards of a returned disk; keeping them");
             }
-            self.host.clock.sleep(pause).await;
-            pause = (pause * 2).min(SALVAGE_PAUSE_MAX);
+            self.host.clock.sleep(backoff.fail()).await;
         }
     }
 

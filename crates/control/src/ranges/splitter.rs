@@ -2,7 +2,7 @@
 
 use crate::worker::leading::Leading;
 use ashlar_client::{Client, Failure};
-use ashlar_host::{Host, Monotonic};
+use ashlar_host::{Backoff, Host, Monotonic};
 use ashlar_meta::Busy;
 use ashlar_types::{
     Command, CommandReply, Epoch, Outcome, RangeAnswer, RangeId, RangeOp, RangeQuery,
@@ -12,8 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The pause between attempts to merge a range doubles within these bounds.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(24 * 3600);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(24 * 3600));
 
 /// Splits and merges the ranges that this node leads.
 pub(crate) struct Splitter {
@@ -114,7 +113,7 @@ impl<T: Copy + Ord> Deadlines<T> {
 #[derive(Default)]
 pub(crate) struct Ends {
     /// The time of the next attempt, and the pause after it.
-    attempts: Mutex<BTreeMap<RangeId, (Monotonic, Duration)>>,
+    attempts: Mutex<BTreeMap<RangeId, (Monotonic, Backoff)>>,
     visits: Mutex<Deadlines<Monotonic>>,
     /// Ranges that are due, but have found another attempt running. One is visited per round.
     waiting: Mutex<BTreeSet<RangeId>>,
@@ -125,15 +124,15 @@ pub(crate) struct Ends {
 impl Ends {
     /// Whether a range that is small and idle now has been so for `after`. Schedules a visit for that time.
     pub(crate) fn is_due(&self, range: RangeId, now: Monotonic, after: Duration) -> bool {
-        let (due, _) = *self.attempts.lock().entry(range).or_insert((now + after, AGAIN_AFTER));
+        let (due, _) = *self.attempts.lock().entry(range).or_insert((now + after, BACKOFF));
         self.revisit(range, Some(due));
         due <= now
     }
 
     /// Schedules the next attempt.
     pub(crate) fn back_off(&self, range: RangeId, now: Monotonic) {
-        if let Some((due, pause)) = self.attempts.lock().get_mut(&range) {
-            (*due, *pause) = (now + *pause, (*pause * 2).min(AGAIN_AFTER_MAX));
+        if let Some((due, backoff)) = self.attempts.lock().get_mut(&range) {
+            *due = now + backoff.fail();
             self.revisit(range, Some(*due));
         }
     }

@@ -8,7 +8,7 @@ use crate::group::submission::Submission;
 use crate::membership::members;
 use crate::raft::peer_node;
 use crate::replica::birth::first_ranges;
-use ashlar_host::TaskKind;
+use ashlar_host::{Backoff, TaskKind};
 use ashlar_types::{
     NodeId, RangeId, RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery, RootRefusal,
 };
@@ -133,20 +133,21 @@ async fn elect_first_leader(node: Arc<Inner>, group: Arc<Group>, founder: Option
 
 /// Campaigns with backoff until there is a leader. `pre_vote` runs a pre-vote before raising the
 /// term.
-async fn elect_until_led(node: Arc<Inner>, group: Arc<Group>, pre_vote: bool, mut pause: Duration) {
+async fn elect_until_led(node: Arc<Inner>, group: Arc<Group>, pre_vote: bool, pause: Duration) {
+    let mut backoff = Backoff::new(pause, FOUNDING_PERIOD_MAX);
     let vote = || node.wal.state(group.range).vote;
     let first = vote();
     while group.leader().is_none() && !node.is_stopping() && !node.host.shutdown.is_requested() {
         if !group.stand(pre_vote).await {
             return;
         }
+        let pause = backoff.fail();
         node.host.clock.sleep(pause).await;
         // An election is running. On a slow disk it outlasts a short pause, and a retry would
         // restart it.
         if pause < FOUNDING_PERIOD && vote() != first {
-            pause = FOUNDING_PERIOD;
-            node.host.clock.sleep(pause).await;
+            backoff.set_delay(FOUNDING_PERIOD);
+            node.host.clock.sleep(backoff.fail()).await;
         }
-        pause = (pause * 2).min(FOUNDING_PERIOD_MAX);
     }
 }
