@@ -8,9 +8,9 @@
 pub(crate) mod capture;
 pub(crate) mod cut;
 
-use crate::identity::life::Life;
+use crate::identity::restore_generation::RestoreGeneration;
 use crate::raft::{LogId, Membership, StoredMembership, log_id, peer_node};
-use crate::replica::birth::{Birth, Restored};
+use crate::replica::creation::{Creation, Restored};
 use crate::storage::snapshot::{
     Contents, SnapshotBytes, SnapshotError, SnapshotFile, SnapshotWriter, Snapshots,
 };
@@ -295,7 +295,7 @@ impl<'a> Installation<'a> {
         disk.create_dir_all(&to.dir.join("snapshots")).map_err(at)?;
         let wal = WalConfig { file_bytes: to.wal_file_bytes, ..WalConfig::new(to.dir.join("wal")) };
         let wal = Wal::open(host, wal)?;
-        Life::begin(&wal, host.random.next_u128()).await?;
+        RestoreGeneration::begin(&wal, host.random.next_u128()).await?;
         let reached = to.kept.as_ref().map_or(to.reached, |kept| kept.epoch.max(to.reached));
         let lost = lost(map_epoch, reached);
         let restoration = Restoration { holder: to.node, root_index: root_index + lost, lost };
@@ -326,7 +326,7 @@ impl<'a> Installation<'a> {
         }
         let root = || RangeDescriptor::root(vec![to.node]);
         let descriptor = snapshots.publish(&built)?.descriptor.unwrap_or_else(root);
-        Birth::restored(to.cluster, to.node, Restored { descriptor, last })
+        Creation::restored(to.cluster, to.node, Restored { descriptor, last })
             .write(&self.wal)
             .await?;
         Ok(())

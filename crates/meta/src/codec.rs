@@ -406,7 +406,7 @@ pub(crate) enum Astray {
     /// The message names the wrong boot of the addressee. This is the current one.
     Addressee(Boot),
     /// The sender's cluster or restore generation differs. These are the addressee's.
-    Life(ClusterId, u128),
+    RestoreGeneration(ClusterId, u128),
 }
 
 /// The details of a refusal.
@@ -422,7 +422,7 @@ pub(crate) fn astray_bytes(astray: Astray) -> Bytes {
             to.put_u8(2);
             put_boot(&mut to, boot);
         }
-        Astray::Life(cluster, number) => {
+        Astray::RestoreGeneration(cluster, number) => {
             to.put_u8(3);
             to.put_u128_le(cluster.0);
             to.put_u128_le(number);
@@ -438,7 +438,7 @@ pub(crate) fn read_astray(bytes: Bytes) -> Result<Astray, BadBytes> {
     let astray = match fields.u8()? {
         1 => Astray::Sender(fields.boot()?),
         2 => Astray::Addressee(fields.boot()?),
-        3 => Astray::Life(ClusterId(fields.u128()?), fields.u128()?),
+        3 => Astray::RestoreGeneration(ClusterId(fields.u128()?), fields.u128()?),
         other => return Err(bad("refusal", format!("unknown kind {other}"))),
     };
     fields.end().map(|()| astray)
@@ -456,7 +456,7 @@ pub(crate) enum Message {
     /// The header of a snapshot of `length` bytes that covers the log up to `last`.
     Snapshot { vote: Vote, last: Option<LogId>, membership: StoredMembership, length: u64 },
     /// Remove the sender's damaged replica, or (`emptied`) add its empty one.
-    Refill { emptied: bool },
+    Resync { emptied: bool },
     /// A request for the state hashes at these indexes.
     Hashes(Vec<u64>),
     /// Heartbeats of several groups.
@@ -474,7 +474,7 @@ pub(crate) struct Heartbeat {
 
 /// The response to a resync request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum RefillAnswer {
+pub(crate) enum ResyncAnswer {
     /// Ask the leader.
     NotLeader(Option<u64>),
     /// Not done yet, for this reason. Retry.
@@ -491,7 +491,7 @@ const ASK_APPEND: u8 = 1;
 const ASK_VOTE: u8 = 2;
 const ASK_TRANSFER: u8 = 3;
 const ASK_SNAPSHOT: u8 = 4;
-const ASK_REFILL: u8 = 5;
+const ASK_RESYNC: u8 = 5;
 const ASK_HASHES: u8 = 6;
 const ASK_HEARTBEATS: u8 = 7;
 const ASK_INCARNATION: u8 = 8;
@@ -528,9 +528,9 @@ pub(crate) fn message_bytes(envelope: &Envelope, message: &Message) -> Bytes {
             to.put_u64_le(*length);
             to.freeze()
         }
-        Message::Refill { emptied } => {
+        Message::Resync { emptied } => {
             let mut to = sealed(envelope, 2);
-            to.put_slice(&[ASK_REFILL, u8::from(*emptied)]);
+            to.put_slice(&[ASK_RESYNC, u8::from(*emptied)]);
             to.freeze()
         }
         Message::Hashes(indices) => {
@@ -600,7 +600,7 @@ pub(crate) fn read_message(body: Bytes) -> Result<(Envelope, Message), BadBytes>
             membership: read_stored_membership(fields.slice()?)?,
             length: fields.u64()?,
         },
-        ASK_REFILL => Message::Refill { emptied: fields.flag()? },
+        ASK_RESYNC => Message::Resync { emptied: fields.flag()? },
         ASK_HASHES => {
             let count = fields.u32()?;
             Message::Hashes((0..count).map(|_| fields.u64()).collect::<Result<_, _>>()?)
@@ -729,42 +729,42 @@ pub(crate) fn read_arrived(body: Bytes) -> Result<u64, BadBytes> {
 }
 
 /// Encodes the response to a resync request.
-pub(crate) fn refill_answer_bytes(answer: &RefillAnswer) -> Bytes {
+pub(crate) fn resync_answer_bytes(answer: &ResyncAnswer) -> Bytes {
     let mut to = BytesMut::with_capacity(32);
     to.put_u8(MESSAGE_VERSION);
     match answer {
-        RefillAnswer::NotLeader(leader) => {
+        ResyncAnswer::NotLeader(leader) => {
             to.put_u8(0);
             to.put_u64_le(leader.unwrap_or(0));
         }
-        RefillAnswer::NotYet(why) => {
+        ResyncAnswer::NotYet(why) => {
             to.put_u8(1);
             put_count(&mut to, why.len());
             to.put_slice(why.as_bytes());
         }
-        RefillAnswer::Removed { vote, confirmed } => {
+        ResyncAnswer::Removed { vote, confirmed } => {
             to.put_u8(4);
             put_vote(&mut to, vote);
             to.put_u64_le(*confirmed);
         }
-        RefillAnswer::Voter => to.put_u8(3),
-        RefillAnswer::Outside => to.put_u8(5),
+        ResyncAnswer::Voter => to.put_u8(3),
+        ResyncAnswer::Outside => to.put_u8(5),
     }
     to.freeze()
 }
 
-/// The inverse of [`refill_answer_bytes`].
-pub(crate) fn read_refill_answer(body: Bytes) -> Result<RefillAnswer, BadBytes> {
+/// The inverse of [`resync_answer_bytes`].
+pub(crate) fn read_resync_answer(body: Bytes) -> Result<ResyncAnswer, BadBytes> {
     let mut fields = Fields::new("resync response", body);
     fields.version(MESSAGE_VERSION)?;
     let answer = match fields.u8()? {
-        0 => RefillAnswer::NotLeader(Some(fields.u64()?).filter(|&leader| leader != 0)),
-        1 => RefillAnswer::NotYet(String::from_utf8_lossy(&fields.slice()?).into_owned()),
+        0 => ResyncAnswer::NotLeader(Some(fields.u64()?).filter(|&leader| leader != 0)),
+        1 => ResyncAnswer::NotYet(String::from_utf8_lossy(&fields.slice()?).into_owned()),
         // An older peer sends no index, so assume that any entry may predate the removal.
-        2 => RefillAnswer::Removed { vote: fields.vote()?, confirmed: u64::MAX },
-        4 => RefillAnswer::Removed { vote: fields.vote()?, confirmed: fields.u64()? },
-        3 => RefillAnswer::Voter,
-        5 => RefillAnswer::Outside,
+        2 => ResyncAnswer::Removed { vote: fields.vote()?, confirmed: u64::MAX },
+        4 => ResyncAnswer::Removed { vote: fields.vote()?, confirmed: fields.u64()? },
+        3 => ResyncAnswer::Voter,
+        5 => ResyncAnswer::Outside,
         other => return Err(bad("resync response", format!("unknown kind {other}"))),
     };
     fields.end().map(|()| answer)
@@ -1016,14 +1016,14 @@ mod tests {
             assert_eq!(read_append_result(append_result_bytes(&result)), Ok(result));
         }
         for answer in [
-            RefillAnswer::NotLeader(None),
-            RefillAnswer::NotLeader(Some(3)),
-            RefillAnswer::NotYet("why".to_owned()),
-            RefillAnswer::Removed { vote: Vote::new_committed(2, 1), confirmed: 77 },
-            RefillAnswer::Voter,
-            RefillAnswer::Outside,
+            ResyncAnswer::NotLeader(None),
+            ResyncAnswer::NotLeader(Some(3)),
+            ResyncAnswer::NotYet("why".to_owned()),
+            ResyncAnswer::Removed { vote: Vote::new_committed(2, 1), confirmed: 77 },
+            ResyncAnswer::Voter,
+            ResyncAnswer::Outside,
         ] {
-            assert_eq!(read_refill_answer(refill_answer_bytes(&answer)), Ok(answer));
+            assert_eq!(read_resync_answer(resync_answer_bytes(&answer)), Ok(answer));
         }
         for (marks, is_copy) in [(vec![], true), (vec![(9, 1), (1024, u128::MAX)], false)] {
             let witness = Witness { marks, is_copy };
@@ -1034,7 +1034,7 @@ mod tests {
         assert_eq!(arrived_bytes(258).as_ref(), [1, 2, 1, 0, 0, 0, 0, 0, 0]);
         assert_eq!(read_arrived(arrived_bytes(258)), Ok(258));
         let boot = Boot { incarnation: 258, nonce: 3 };
-        let life = Astray::Life(ClusterId(4), 5);
+        let life = Astray::RestoreGeneration(ClusterId(4), 5);
         for wrong in [Astray::Sender(boot), Astray::Addressee(boot), life] {
             assert_eq!(read_astray(astray_bytes(wrong)), Ok(wrong));
         }

@@ -14,9 +14,9 @@ use crate::raft::{
     Entry, EntryPayload, IOFlushed, Operation, RaftEntry, RaftLogStorage, RaftSnapshotBuilder,
     RaftStateMachine, Types, log_id,
 };
-use crate::replica::birth::Births;
-use crate::replica::ledger::{Proposal, batch_bytes};
+use crate::replica::creation::Creations;
 use crate::replica::machine::{Machine, State};
+use crate::replica::range_state::{Proposal, batch_bytes};
 use crate::storage::log::LogStore;
 use crate::storage::snapshot::Snapshots;
 use ashlar_host::{CutStyle, Host, LocalTasks, SeededRandom, SimDisk, sets_of_pieces};
@@ -99,9 +99,10 @@ impl Replica {
         let versions = Versions::default();
         let state = State::open(&host, map, descriptor(), snapshots, wal.clone(), versions);
         let state = Arc::new(state.expect("a snapshot that has its name is whole"));
-        let births =
-            Births { cluster: ClusterId(1), node: NodeId(1), creation_queue: Arc::default() };
-        let mut machine = Machine::new(state.clone(), births, None).expect("the map can be read");
+        let creations =
+            Creations { cluster: ClusterId(1), node: NodeId(1), creation_queue: Arc::default() };
+        let mut machine =
+            Machine::new(state.clone(), creations, None).expect("the map can be read");
         let mut log = LogStore::new(wal, RANGE, None, host.clock.clone());
         let last = log.get_log_state().await.expect("readable").last_log_id;
         log.save_committed(last).await.expect("kept");

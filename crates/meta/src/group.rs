@@ -23,9 +23,9 @@ use crate::raft::{
     ClientWriteError, ForwardReason, LinearizableReadError, RaftError, ReadPolicy,
     TransferLeaderRequest, Types, WatchReceiver,
 };
-use crate::replica::birth::NEVER_HERE;
-use crate::replica::ledger::{CommandResult, Proposal, batch_bytes, split};
+use crate::replica::creation::NEVER_HERE;
 use crate::replica::machine::{Raft, State};
+use crate::replica::range_state::{CommandResult, Proposal, batch_bytes, split};
 use crate::replica::time::EntryTime;
 use crate::storage::snapshot::Arriving;
 use ashlar_host::{Host, Monotonic, Shutdown, TaskKind};
@@ -340,9 +340,9 @@ impl Group {
         &self,
         order: TransferLeaderRequest<Types>,
     ) -> Result<(), String> {
-        let is_heir = order.to_node_id() == self.raft.node_id();
+        let is_successor = order.to_node_id() == self.raft.node_id();
         let is_torn = self.health == GroupHealth::TornTail;
-        if is_heir
+        if is_successor
             && !self.may_vote()
             && (is_torn || has_forgotten(&self.state, self.reinitialised_at))
         {
@@ -353,21 +353,21 @@ impl Group {
         taken.map_err(|fatal| fatal.to_string())?.map_err(|refused| refused.to_string())
     }
 
-    /// Transfers leadership to `heir`. The range accepts no commands until a leader is elected.
-    pub(crate) async fn order_transfer(&self, heir: u64) -> Result<(), String> {
+    /// Transfers leadership to `successor`. The range accepts no commands until a leader is elected.
+    pub(crate) async fn order_transfer(&self, successor: u64) -> Result<(), String> {
         let term = self.raft.metrics().borrow_watched().current_term;
-        self.note_transfer(term, heir);
+        self.note_transfer(term, successor);
         self.wake_for_transfer();
-        let told = self.raft.trigger().transfer_leader(heir).await;
+        let told = self.raft.trigger().transfer_leader(successor).await;
         told.map_err(|error| error.to_string())
     }
 
-    fn note_transfer(&self, term: u64, heir: u64) {
+    fn note_transfer(&self, term: u64, successor: u64) {
         let mut told = self.transfer_orders.lock();
         if told.0 != term {
             *told = (term, BTreeMap::new());
         }
-        *told.1.entry(heir).or_default() += 1;
+        *told.1.entry(successor).or_default() += 1;
     }
 
     /// Whether a leadership transfer was ordered in the current term.
@@ -377,10 +377,10 @@ impl Group {
         told.0 == term && !told.1.is_empty()
     }
 
-    /// The number of transfers to `heir` ordered in `term`.
-    pub(crate) fn transfer_attempts(&self, term: u64, heir: u64) -> u32 {
+    /// The number of transfers to `successor` ordered in `term`.
+    pub(crate) fn transfer_attempts(&self, term: u64, successor: u64) -> u32 {
         let told = self.transfer_orders.lock();
-        let times = told.1.get(&heir).filter(|_| told.0 == term);
+        let times = told.1.get(&successor).filter(|_| told.0 == term);
         times.copied().unwrap_or_default()
     }
 
@@ -741,7 +741,7 @@ pub(crate) mod tests {
     use crate::raft::{
         Entry, EntryPayload, Membership, RaftEntry, Timing, Vote, library_config, log_id, peer_node,
     };
-    use crate::replica::birth::Births;
+    use crate::replica::creation::Creations;
     use crate::replica::machine::Machine;
     use crate::storage::log::LogStore;
     use crate::storage::snapshot::Snapshots;
@@ -796,8 +796,8 @@ pub(crate) mod tests {
         let (map, versions) = (Arc::new(MemMap::default()), Versions::default());
         let state = State::open(&host, map, range, snapshots, wal.clone(), versions);
         let state = Arc::new(state.expect("no snapshot yet"));
-        let births = Births { cluster: ClusterId(7), node, creation_queue: Arc::default() };
-        let machine = Machine::new(state.clone(), births, None).expect("begun");
+        let creations = Creations { cluster: ClusterId(7), node, creation_queue: Arc::default() };
+        let machine = Machine::new(state.clone(), creations, None).expect("begun");
         let log = LogStore::new(wal, id, None, host.clock.clone());
         let library = library_config(id.to_string(), Timing::default()).expect("valid");
         let peers = Peers::new(sender, id);

@@ -42,10 +42,10 @@ pub use error::MetaError;
 pub use group::NotDone;
 pub use group::load::Busy;
 pub use network::Addresses;
-pub use node::room::fitted_reserve;
+pub use node::free_space::fitted_reserve;
 pub use node::{DueMerge, GroupStatus, Herald, MetaNode, founded_mark};
 pub use raft::Timing;
 pub use replica::inspect::{LogReport, inspect_log, verified_bytes};
-pub use replica::refill::DamagedRange;
+pub use replica::resync::DamagedRange;
 #[doc(hidden)]
 pub use storage::snapshot::sealed_file;

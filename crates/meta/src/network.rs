@@ -12,11 +12,11 @@ mod node_heartbeat;
 mod read_quorum;
 
 use crate::codec::{
-    Astray, Envelope, Heartbeat, Message, RefillAnswer, Witness, message_bytes, read_append_result,
-    read_arrived, read_astray, read_refill_answer, read_vote, read_vote_response, read_witness,
+    Astray, Envelope, Heartbeat, Message, ResyncAnswer, Witness, message_bytes, read_append_result,
+    read_arrived, read_astray, read_resync_answer, read_vote, read_vote_response, read_witness,
 };
 use crate::identity::boots::Boots;
-use crate::identity::life::Life;
+use crate::identity::restore_generation::RestoreGeneration;
 use crate::raft::{
     AppendEntriesRequest, AppendResult, BoxFuture, BoxStream, NetworkError, OptionalSend, RPCError,
     RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, ReplicationClosed, Snapshot,
@@ -61,7 +61,7 @@ pub(crate) struct Sender {
     pub(crate) host: Host,
     pub(crate) dialer: Dialer,
     pub(crate) addresses: Addresses,
-    pub(crate) life: Arc<Life>,
+    pub(crate) life: Arc<RestoreGeneration>,
     pub(crate) node: NodeId,
     pub(crate) boots: Arc<Boots>,
     pub(crate) heartbeats: Arc<Heartbeats>,
@@ -109,7 +109,7 @@ impl Sender {
                 }
                 accepted.is_ok()
             }
-            Ok(Astray::Life(cluster, number)) => {
+            Ok(Astray::RestoreGeneration(cluster, number)) => {
                 self.life.told_of_other(peer, cluster, number, self.host.clock.now()).await
             }
             Err(_) => false,
@@ -244,7 +244,7 @@ impl Peer {
     ) -> Result<Option<OwnedSemaphorePermit>, Unreachable<Types>> {
         let call = match message {
             Message::Vote { pre: true, .. } => Call::PreVote,
-            Message::Refill { .. } => Call::Membership,
+            Message::Resync { .. } => Call::Membership,
             _ => return Ok(None),
         };
         let admitted = self.sender.call_limits.admit(self.clock(), (self.target, call), timeout);
@@ -255,7 +255,7 @@ impl Peer {
         let (mut client, frame) = (self.client()?, self.frame(message));
         let answered = match message {
             Message::Transfer(_) => client.transfer_leader(frame).await,
-            Message::Refill { .. } => client.refill(frame).await,
+            Message::Resync { .. } => client.refill(frame).await,
             Message::Hashes(_) => client.hashes(frame).await,
             Message::Vote { .. }
             | Message::Append(_)
@@ -272,22 +272,22 @@ impl Peer {
         indices: Vec<u64>,
         timeout: Duration,
     ) -> Result<Witness, String> {
-        // The RPC type only labels errors, as in `ask_refill`.
+        // The RPC type only labels errors, as in `ask_resync`.
         let asked = self.ask(&Message::Hashes(indices), RPCTypes::TransferLeader, timeout).await;
         read_witness(asked.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
     }
 
     /// Asks the leader to remove this node from the group, or to add it if `emptied`.
-    pub(crate) async fn ask_refill(
+    pub(crate) async fn ask_resync(
         &self,
         emptied: bool,
         timeout: Duration,
-    ) -> Result<RefillAnswer, String> {
-        let message = Message::Refill { emptied };
+    ) -> Result<ResyncAnswer, String> {
+        let message = Message::Resync { emptied };
         // openraft has no RPC type for this call. The type only labels errors.
         let body = self.ask(&message, RPCTypes::TransferLeader, timeout).await;
         let body = body.map_err(|error| error.to_string())?;
-        read_refill_answer(body).map_err(|error| error.to_string())
+        read_resync_answer(body).map_err(|error| error.to_string())
     }
 
     async fn ask_vote(
@@ -675,7 +675,7 @@ pub(crate) mod tests {
         Sender {
             dialer: Dialer::new(host.clone(), &Security::Plain),
             addresses,
-            life: Arc::new(Life::load(wal.clone(), ClusterId(7))),
+            life: Arc::new(RestoreGeneration::load(wal.clone(), ClusterId(7))),
             node: NodeId(1),
             boots: Arc::new(Boots::load(wal, 1, Boot { incarnation: 1, nonce: 1 })),
             heartbeats: Arc::default(),

@@ -8,14 +8,16 @@ mod agreement;
 mod beat;
 mod bootstrap;
 mod failover;
+pub(crate) mod free_space;
 mod growth;
 mod heartbeat_service;
 mod incarnation;
 mod inner;
 mod journal;
-mod keeper;
 mod leaders;
 mod leases;
+mod lifecycle;
+mod maintenance;
 mod merging;
 mod move_space;
 mod open;
@@ -23,9 +25,8 @@ mod partition;
 mod point_reads;
 mod read_timer;
 mod reclaim;
-mod resting;
+mod restart;
 mod resync;
-pub(crate) mod room;
 mod serve;
 mod service;
 mod settled;
@@ -33,7 +34,6 @@ mod shutdown;
 mod sleep;
 mod sleep_service;
 mod stalled;
-mod turnover;
 mod verification;
 
 pub use incarnation::Herald;
@@ -50,8 +50,8 @@ use crate::group::{Group, NotDone};
 use crate::membership::members;
 use crate::network::Addresses;
 use crate::raft::WatchReceiver;
-use crate::replica::birth::CreationQueue;
-use crate::replica::refill::{Damaged, DamagedRange, Reason};
+use crate::replica::creation::CreationQueue;
+use crate::replica::resync::{Damaged, DamagedRange, Reason};
 use ashlar_catalog::{CatalogError, Recount};
 use ashlar_host::{Host, TaskKind};
 use ashlar_types::{
@@ -141,29 +141,29 @@ impl MetaNode {
         let inner = opening.start_groups(dialer, addresses, cluster, founded).await?;
         let tasks = &inner.host.tasks;
         let weak = Arc::downgrade(&inner);
-        let keeper = Box::pin(keeper::run(weak.clone()));
-        let _keeper = tasks.spawn(TaskKind::Background("keep ranges"), keeper);
+        let maintenance = Box::pin(maintenance::run(weak.clone()));
+        let _maintenance = tasks.spawn(TaskKind::Background("keep ranges"), maintenance);
         if leaves_dead_rows {
-            let tidying = Box::pin(keeper::tidy(weak.clone()));
+            let tidying = Box::pin(maintenance::tidy(weak.clone()));
             let _tidying = tasks.spawn(TaskKind::Background("tidy the map"), tidying);
         }
-        let looking = Box::pin(keeper::watch_free_space(weak.clone()));
+        let looking = Box::pin(maintenance::watch_free_space(weak.clone()));
         let _looking = tasks.spawn(TaskKind::Background("look for room"), looking);
         let reclaiming = Box::pin(reclaim::run(weak.clone()));
         let _reclaiming = tasks.spawn(TaskKind::Background("reclaim space"), reclaiming);
         let beating = Box::pin(beat::run(weak.clone(), beat));
         let _beating = tasks.spawn(TaskKind::Background("beat"), beating);
         let opening =
-            Box::pin(turnover::open_born(weak.clone(), creation_queue, inner.stopping.clone()));
+            Box::pin(lifecycle::open_created(weak.clone(), creation_queue, inner.stopping.clone()));
         let _opening = tasks.spawn(TaskKind::Background("open split ranges"), opening);
-        let refilling = Box::pin(resync::run(weak.clone()));
-        let _refilling = tasks.spawn(TaskKind::Background("refill ranges"), refilling);
+        let resyncing = Box::pin(resync::run(weak.clone()));
+        let _resyncing = tasks.spawn(TaskKind::Background("refill ranges"), resyncing);
         let comparing = Box::pin(agreement::run(weak.clone(), every));
         let _comparing = tasks.spawn(TaskKind::Background("compare replicas"), comparing);
         let leaving = Box::pin(shutdown::leave_when_unfit(
             weak,
             inner.boots.clone(),
-            inner.opening.breakage.clone(),
+            inner.opening.corruption.clone(),
             inner.stopping.clone(),
             inner.host.shutdown.clone(),
         ));
@@ -472,7 +472,7 @@ impl MetaNode {
     /// key-value store is corrupt.
     pub fn failure(&self) -> Option<String> {
         let failed = self.0.wal.failure().map(|error| format!("{error}. {LOG_ADVICE}"));
-        let broken = || self.0.opening.breakage.why().map(str::to_owned);
+        let broken = || self.0.opening.corruption.why().map(str::to_owned);
         failed.or_else(|| self.0.outgrown.get().cloned()).or_else(broken)
     }
 
@@ -494,7 +494,7 @@ impl MetaNode {
         tokio::select! {
             _ = self.0.wal.until_failed() => {}
             () = self.0.outgrowing.requested() => {}
-            () = self.0.opening.breakage.until_found() => {}
+            () = self.0.opening.corruption.until_found() => {}
         }
         self.failure().unwrap_or_default()
     }

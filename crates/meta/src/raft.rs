@@ -151,7 +151,7 @@ pub(crate) fn library_config(
         max_payload_entries: APPEND_ENTRIES_MAX,
         // Send a snapshot only if the entries that a follower needs are purged.
         replication_lag_threshold: u64::MAX / 2,
-        // `keeper` triggers snapshots by log size in bytes.
+        // `maintenance` triggers snapshots by log size in bytes.
         snapshot_policy: openraft::SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: LOG_KEPT,
         purge_batch_size: 1,

@@ -2,7 +2,7 @@
 
 use crate::config::Versions;
 use crate::raft::Types;
-use crate::replica::birth::Births;
+use crate::replica::creation::Creations;
 use crate::replica::machine::{Machine, State};
 use crate::storage::log::LogStore;
 use crate::storage::snapshot::Snapshots;
@@ -65,9 +65,9 @@ impl StoreBuilder<Types, LogStore, Machine, ()> for Stores {
             Versions::default(),
         );
         let (cluster, node) = (ClusterId(1), NodeId(1));
-        let births = Births { cluster, node, creation_queue: Arc::default() };
+        let creations = Creations { cluster, node, creation_queue: Arc::default() };
         let state = Arc::new(state.expect("no snapshot yet"));
-        let machine = Machine::new(state, births, None).expect("empty");
+        let machine = Machine::new(state, creations, None).expect("empty");
         Ok(((), log, machine))
     }
 }

@@ -4,7 +4,7 @@
 //! once in its own order and kept at three bytes per shard. All methods block.
 
 use crate::DataNode;
-use crate::inventory::{PAGE_SHARDS, damaged, held};
+use crate::disk_queries::{PAGE_SHARDS, damaged, held};
 use ashlar_store::{Damage, ShardKey, Store};
 use ashlar_types::{DiskId, ExtentId, HeldShard, SessionId, Slot};
 use std::collections::{BTreeMap, BTreeSet};

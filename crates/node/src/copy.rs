@@ -14,15 +14,15 @@
 //! Deletions by the garbage collector are recorded during the move, so that a copy in flight does
 //! not revive a shard. An extent that definitely has too few shards is skipped; if the home is
 //! lost, earlier holders of the slot are searched for it first. If the target stops accepting
-//! writes, the move is redirected (`hand_on.rs`).
+//! writes, the move is redirected (`redirect.rs`).
 
 use crate::DataNode;
 use crate::copy_window::{Allowance, DISKS_PER_NODE, READ_AHEAD_BYTES, Window};
 use crate::disk_order;
 use crate::gate::SlotPlace;
-use crate::hand_on::{Refusals, Tries};
 use crate::lists::listed;
 use crate::pace::Priority;
+use crate::redirect::{Refusals, Tries};
 use crate::waits::Wait;
 use crate::wanted::{
     Listing, Lists, NotListed, Wanted, can_be_computed, count_missing, losses, wanted,

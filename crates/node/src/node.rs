@@ -524,7 +524,7 @@ impl DataNode {
     }
 
     /// Whether a slot is moving to this disk while the map lacks this incarnation. The root may
-    /// then still accept a redirect from an earlier one (`hand_on.rs`).
+    /// then still accept a redirect from an earlier one (`redirect.rs`).
     pub(crate) fn may_have_handed_on(&self, at: SlotPlace) -> bool {
         let map = self.map.borrow();
         let moves_here = |group: &PlacementGroup| group.target(at.slot) == Some(at.disk);

@@ -7,7 +7,7 @@
 use crate::DataNode;
 use crate::copy::{MoveSource, list_slot, shards_of};
 use crate::gate::SlotPlace;
-use crate::hand_on::pieces;
+use crate::redirect::pieces;
 use ashlar_client::Column;
 use ashlar_host::{Disk, OpenMode};
 use ashlar_store::Store;

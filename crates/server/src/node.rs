@@ -65,7 +65,7 @@ pub struct RunningNode {
     identity: Identity,
     new_root_key: Option<RootKey>,
     readiness: Readiness,
-    herald: Herald,
+    announcer: Herald,
     meta: Option<Arc<MetaNode>>,
     data: Option<Arc<DataNode>>,
     client: Client,
@@ -150,7 +150,7 @@ impl RunningNode {
             identity: setup.enrolled.identity,
             new_root_key: setup.enrolled.new_root_key.then_some(setup.enrolled.root_key),
             readiness: services.readiness.clone(),
-            herald: storage.herald,
+            announcer: storage.announcer,
             meta: storage.meta,
             data: storage.data,
             client: storage.client,
@@ -172,7 +172,7 @@ impl RunningNode {
     /// Waits until a first PUT would succeed, however long others take to start. Fails where this node must be ended.
     pub async fn ready(&self) -> Result<()> {
         let must_end = |waited: Duration| {
-            let is_refused = waited > READY_PATIENCE && self.herald.is_outdated();
+            let is_refused = waited > READY_PATIENCE && self.announcer.is_outdated();
             self.failure().or_else(|| is_refused.then(|| self.readiness.reasons().join("; ")))
         };
         until_ready(&*self.host.clock, &self.readiness, must_end).await
@@ -306,7 +306,7 @@ impl RunningNode {
 
     /// Speaks for this start of it to those who know how far it has come.
     pub fn herald(&self) -> &Herald {
-        &self.herald
+        &self.announcer
     }
 
     /// Its metadata role, where it has one.

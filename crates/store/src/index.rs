@@ -61,7 +61,7 @@ pub(crate) struct Index {
 }
 
 /// The index at the moment of a checkpoint: this buffer and everything older.
-pub(crate) struct Snapshot {
+pub(crate) struct Frozen {
     pub(crate) newest: Arc<Buffer>,
     pub(crate) shards: usize,
 }
@@ -125,11 +125,11 @@ impl Index {
     }
 
     /// Starts a new buffer, without copying any rows. Snapshots must be flushed in the order in which they are taken.
-    pub(crate) fn freeze(&mut self) -> Snapshot {
+    pub(crate) fn freeze(&mut self) -> Frozen {
         self.segments.retain(|_, segment| segment.strong_count() > 0);
         let newest = Arc::new(std::mem::take(&mut self.buffer));
         Arc::make_mut(&mut self.layers).frozen.push(newest.clone());
-        Snapshot { newest, shards: self.shards }
+        Frozen { newest, shards: self.shards }
     }
 }
 

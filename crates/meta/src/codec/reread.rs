@@ -5,8 +5,8 @@ use crate::codec::{
     StoredCreated, append_result_bytes, arrived_bytes, astray_bytes, created_bytes,
     heartbeat_answers_bytes, log_id_bytes, message_bytes, payload_bytes, read_append_result,
     read_arrived, read_astray, read_created, read_entry, read_heartbeat_answers, read_log_id,
-    read_message, read_refill_answer, read_stored_membership, read_vote, read_vote_response,
-    read_witness, refill_answer_bytes, stored_membership_bytes, vote_bytes, vote_response_bytes,
+    read_message, read_resync_answer, read_stored_membership, read_vote, read_vote_response,
+    read_witness, resync_answer_bytes, stored_membership_bytes, vote_bytes, vote_response_bytes,
     witness_bytes,
 };
 use bytes::Bytes;
@@ -20,7 +20,7 @@ pub const REREAD: [(&str, Reread); 13] = [
     ("append response", append_answer),
     ("heartbeat responses", heartbeat_answers),
     ("what has arrived", arrived),
-    ("resync response", refill_answer),
+    ("resync response", resync_answer),
     ("state hashes", witness),
     ("vote response", vote_answer),
     ("refusal", astray),
@@ -48,8 +48,8 @@ fn arrived(bytes: Bytes) -> Option<Bytes> {
     read_arrived(bytes).ok().map(arrived_bytes)
 }
 
-fn refill_answer(bytes: Bytes) -> Option<Bytes> {
-    Some(refill_answer_bytes(&read_refill_answer(bytes).ok()?))
+fn resync_answer(bytes: Bytes) -> Option<Bytes> {
+    Some(resync_answer_bytes(&read_resync_answer(bytes).ok()?))
 }
 
 fn witness(bytes: Bytes) -> Option<Bytes> {

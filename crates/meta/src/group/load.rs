@@ -26,7 +26,7 @@ const KEYS_MAX: usize = 64;
 /// read 0.03 ms.
 const ROWS_A_READ: usize = 32;
 /// A command costs as much as this many reads: a leader handles 9,000 or 62,000 per second
-/// (`docs/internals/component-benchmarks.md`).
+/// (`benches/README.md`).
 const READS_A_COMMAND: u64 = 7;
 
 /// The thresholds above which a range is split for load.

@@ -5,9 +5,9 @@
 use crate::changes::{RangeChanges, Subscribers};
 use crate::group::Group;
 use crate::raft::WatchReceiver;
-use crate::replica::birth::Created;
+use crate::replica::creation::Created;
 use crate::replica::machine::State;
-use crate::replica::refill::{Damaged, Reason};
+use crate::replica::resync::{Damaged, Reason};
 use ashlar_host::{Monotonic, TaskKind};
 use ashlar_types::RangeId;
 use parking_lot::{Mutex, RwLock};

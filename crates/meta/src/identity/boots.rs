@@ -274,7 +274,7 @@ fn reached_key(peer: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::life::Life;
+    use crate::identity::restore_generation::RestoreGeneration;
     use ashlar_host::{CutStyle, Host, SimDisk};
     use ashlar_types::ClusterId;
     use ashlar_wal::WalConfig;
@@ -369,7 +369,10 @@ mod tests {
             boots.accept(peer, boot(5, 1)).await.expect("heard");
             boots.keep_reached(peer, boot(5, 1), 1000).await.expect("kept");
         }
-        assert_eq!(Life::load(boots.wal.clone().expect("it has one"), ClusterId(7)).number(), 0);
+        assert_eq!(
+            RestoreGeneration::load(boots.wal.clone().expect("it has one"), ClusterId(7)).number(),
+            0
+        );
     }
 
     #[tokio::test]

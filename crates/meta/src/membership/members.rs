@@ -3,7 +3,7 @@
 //! ```text
 //! root                       leader of the range              target node
 //! BeginReplicaMove ───────▶  learns of the move          ───▶ learns of it; has no replica
-//!                            confirms it is no member    ◀─── Refill{damaged} (see `refill`)
+//!                            confirms it is no member    ◀─── Refill{damaged} (see `replica::resync`)
 //!                            adds it as a learner        ◀─── Refill{emptied}
 //!                            once it has caught up, makes one joint change
 //! EndReplicaMove   ◀───────  a quorum has confirmed the change
@@ -15,8 +15,8 @@
 //! create two majorities or lose an acknowledged entry.
 
 use super::directory::Directory;
-use super::heirs::Heirs;
-use crate::codec::RefillAnswer;
+use super::successors::Successors;
+use crate::codec::ResyncAnswer;
 use crate::group::Group;
 use crate::group::replicas::Replicas;
 use crate::network::Sender;
@@ -58,15 +58,15 @@ pub(crate) async fn answer(
     group: &Group,
     from: NodeId,
     emptied: bool,
-) -> RefillAnswer {
+) -> ResyncAnswer {
     if group.leader() != Some(sender.node) {
-        return RefillAnswer::NotLeader(group.leader().map(|leader| leader.0));
+        return ResyncAnswer::NotLeader(group.leader().map(|leader| leader.0));
     }
     if emptied && !is_wanted(directory, group, from) {
         return is_outside(sender, group, from).await;
     }
     let Ok(_one) = group.changing.try_lock() else {
-        return RefillAnswer::NotYet("another membership change is in progress".to_owned());
+        return ResyncAnswer::NotYet("another membership change is in progress".to_owned());
     };
     let changed = async {
         group.wake_with_lease().await;
@@ -78,29 +78,29 @@ pub(crate) async fn answer(
     };
     match sender.host.clock.timeout(CHANGE_TIMEOUT, changed).await {
         Ok(Ok(answer)) => answer,
-        Ok(Err(why)) => RefillAnswer::NotYet(why),
+        Ok(Err(why)) => ResyncAnswer::NotYet(why),
         Err(_) => {
-            RefillAnswer::NotYet("timed out waiting for a quorum of the other voters".to_owned())
+            ResyncAnswer::NotYet("timed out waiting for a quorum of the other voters".to_owned())
         }
     }
 }
 
 /// Answers `Outside` only if a quorum confirms that `from` is not a member, because the replica
 /// then closes.
-async fn is_outside(sender: &Sender, group: &Group, from: NodeId) -> RefillAnswer {
+async fn is_outside(sender: &Sender, group: &Group, from: NodeId) -> ResyncAnswer {
     let asked = sender.host.clock.timeout(CHANGE_TIMEOUT, confirmed(&group.raft)).await;
     let members = match asked {
         Ok(Ok(confirmed)) => confirmed.members,
-        Ok(Err(why)) => return RefillAnswer::NotYet(why),
+        Ok(Err(why)) => return ResyncAnswer::NotYet(why),
         Err(_) => {
-            return RefillAnswer::NotYet("cannot confirm the membership with a quorum".to_owned());
+            return ResyncAnswer::NotYet("cannot confirm the membership with a quorum".to_owned());
         }
     };
     let is_member = members.membership().nodes().any(|(&id, _)| id == from.0);
     if is_member || is_joint(&members) {
-        return RefillAnswer::NotYet(format!("{from} has not been removed from the range yet"));
+        return ResyncAnswer::NotYet(format!("{from} has not been removed from the range yet"));
     }
-    RefillAnswer::Outside
+    ResyncAnswer::Outside
 }
 
 async fn change(raft: &Raft, changes: ChangeMembers, what: &str) -> Result<(), String> {
@@ -125,10 +125,10 @@ pub(crate) fn is_joint(members: &StoredMembership) -> bool {
     members.membership().get_joint_config().len() > 1
 }
 
-async fn remove_member(raft: &Raft, node: u64) -> Result<RefillAnswer, String> {
+async fn remove_member(raft: &Raft, node: u64) -> Result<ResyncAnswer, String> {
     if bug!("emptied-while-a-voter") {
         let vote = raft.metrics().borrow_watched().vote;
-        return Ok(RefillAnswer::Removed { vote, confirmed: 0 });
+        return Ok(ResyncAnswer::Removed { vote, confirmed: 0 });
     }
     finish(raft).await?;
     let now = members(raft);
@@ -154,7 +154,7 @@ async fn remove_member(raft: &Raft, node: u64) -> Result<RefillAnswer, String> {
     if members.membership().nodes().any(|(&id, _)| id == node) || is_joint(&members) {
         return Err("the replica's removal is not confirmed yet".to_owned());
     }
-    Ok(RefillAnswer::Removed { vote, confirmed: index })
+    Ok(ResyncAnswer::Removed { vote, confirmed: index })
 }
 
 /// A membership that a quorum has confirmed to be committed.
@@ -179,7 +179,7 @@ async fn confirmed(raft: &Raft) -> Result<Confirmed, String> {
     Ok(Confirmed { members, vote: metrics.vote, index })
 }
 
-async fn add_member(group: &Group, node: u64) -> Result<RefillAnswer, String> {
+async fn add_member(group: &Group, node: u64) -> Result<ResyncAnswer, String> {
     let raft = &group.raft;
     finish(raft).await?;
     let now = members(raft);
@@ -188,7 +188,7 @@ async fn add_member(group: &Group, node: u64) -> Result<RefillAnswer, String> {
         if has_nothing(raft, node) {
             renew_snapshot(group).await?;
         }
-        return Ok(RefillAnswer::Voter);
+        return Ok(ResyncAnswer::Voter);
     }
     if now.membership().non_write_voter_ids().any(|id| id == node) {
         return Err("the replica is catching up".to_owned());
@@ -305,9 +305,9 @@ async fn lose_first_entry(group: &Group) -> Result<(), String> {
 /// Transfers leadership to one of `voters`. One that lacks the last entry declines, and the next
 /// call tries another.
 async fn hand_over(sender: &Sender, group: &Group, voters: BTreeSet<u64>) -> Result<(), String> {
-    let heirs = Heirs::ask(sender, group.range, voters).await;
-    let heir = heirs.best(group).ok_or("no other voter can take over leadership")?;
-    group.order_transfer(heir).await
+    let successors = Successors::ask(sender, group.range, voters).await;
+    let successor = successors.best(group).ok_or("no other voter can take over leadership")?;
+    group.order_transfer(successor).await
 }
 
 /// Whether this node leads a learner that needs a snapshot from after the last split. Without a
@@ -382,10 +382,11 @@ impl MembershipStatus {
         let has_all = self.wanted.difference(&self.voters).all(|id| come.contains(id));
         let goes = |id: &u64| !self.wanted.contains(id);
         if self.is_fresh && has_all && self.voters.iter().any(goes) && !self.wanted.is_empty() {
-            let heirs: BTreeSet<u64> = self.voters.intersection(&self.wanted).copied().collect();
+            let successors: BTreeSet<u64> =
+                self.voters.intersection(&self.wanted).copied().collect();
             // If no remaining voter could lead, add the new ones first.
-            return match (goes(&self.own), heirs.is_empty()) {
-                (true, false) => Some(Due::HandOver(heirs)),
+            return match (goes(&self.own), successors.is_empty()) {
+                (true, false) => Some(Due::HandOver(successors)),
                 (true, true) => Some(Due::Come(come)),
                 (false, _) => Some(Due::Vote(self.wanted.clone())),
             };

@@ -7,7 +7,7 @@ use crate::group::Group;
 use crate::group::submission::Submission;
 use crate::membership::members;
 use crate::raft::peer_node;
-use crate::replica::birth::first_ranges;
+use crate::replica::creation::first_ranges;
 use ashlar_host::{Backoff, TaskKind};
 use ashlar_types::{
     NodeId, RangeId, RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery, RootRefusal,

@@ -13,7 +13,7 @@ use super::inner::Inner;
 use super::status;
 use crate::codec::{Message, message_bytes};
 use crate::identity::boots::{Boot, Boots};
-use crate::identity::life::Life;
+use crate::identity::restore_generation::RestoreGeneration;
 use crate::network::{Addresses, Sender};
 use crate::raft::Timing;
 use ashlar_host::Host;
@@ -66,7 +66,7 @@ impl Herald {
             host,
             dialer,
             addresses,
-            life: Arc::new(Life::of_others(cluster)),
+            life: Arc::new(RestoreGeneration::of_others(cluster)),
             node,
             boots: Arc::new(Boots::forgetful(node.0, own)),
             heartbeats: Arc::default(),
@@ -194,16 +194,16 @@ mod tests {
     #[tokio::test]
     async fn l1_a_start_does_not_wait_for_peers_whose_release_keeps_nothing() {
         let (follower, sender) = pair().await;
-        let mut herald = Herald { sender, metadata: None };
+        let mut announcer = Herald { sender, metadata: None };
         let peer = NodeId(PEER);
         for knows_the_call in [false, true] {
             follower.is_of_earlier_release.store(!knows_the_call, Ordering::Relaxed);
-            assert!(herald.is_heard(&[peer]).await);
-            assert!(!herald.is_heard_by_all(&[peer]).await, "it may know better all the same");
-            assert_eq!(herald.tell(&[peer], 7).await, 0, "it is not to raise its incarnation");
+            assert!(announcer.is_heard(&[peer]).await);
+            assert!(!announcer.is_heard_by_all(&[peer]).await, "it may know better all the same");
+            assert_eq!(announcer.tell(&[peer], 7).await, 0, "it is not to raise its incarnation");
         }
         let address = move |node: NodeId| (node == peer).then(|| "follower".to_owned());
-        herald.sender.addresses = Arc::new(address);
-        assert!(!herald.is_heard(&[peer, NodeId(3)]).await, "who is away may know more");
+        announcer.sender.addresses = Arc::new(address);
+        assert!(!announcer.is_heard(&[peer, NodeId(3)]).await, "who is away may know more");
     }
 }

@@ -1,10 +1,10 @@
 //! The state that a node's services and background tasks share.
 
+use super::free_space::DiskSpace;
 use super::journal::Journal;
 use super::open::Opening;
 use super::point_reads::PointReads;
-use super::resting::Stops;
-use super::room::DiskSpace;
+use super::restart::Stops;
 use crate::error::MetaError;
 use crate::group::Group;
 use crate::group::replicas::Replicas;
@@ -105,7 +105,7 @@ impl Inner {
     /// Whether this node must leave all groups although it was not stopped: peers refuse it, or its
     /// store is corrupt.
     pub(super) fn is_unfit(&self) -> bool {
-        self.boots.outdated().is_some() || self.opening.breakage.why().is_some()
+        self.boots.outdated().is_some() || self.opening.corruption.why().is_some()
     }
 
     /// Records that a range uses an apply version that this release does not support.

@@ -5,8 +5,8 @@
 
 use super::inner::Inner;
 use crate::group::Group;
-use crate::membership::heirs::{Heirs, ask_one};
 use crate::membership::members::{self, CAUGHT_UP_ENTRIES, is_joint};
+use crate::membership::successors::{Successors, ask_one};
 use crate::raft::WatchReceiver;
 use ashlar_types::{NodeId, RangeId};
 use std::time::Duration;
@@ -55,7 +55,7 @@ impl Inner {
         let group = self.group(range).ok_or("the range is not running on this node")?;
         // Excludes concurrent membership changes.
         let _one = group.changing.try_lock().map_err(|_| "a membership change is in progress")?;
-        self.check_heir(&group, to)?;
+        self.check_successor(&group, to)?;
         // A voter whose reads hang still acknowledges entries.
         if ask_one(&self.sender, range, to.0).await != Some(true) {
             return Err(format!("{to} does not confirm that it can lead"));
@@ -78,30 +78,30 @@ impl Inner {
     /// Transfers leadership to any eligible voter. One that lacks the last entry declines, and is
     /// retried after the others.
     pub(crate) async fn hand_over(&self, group: &Group) {
-        if let Some(heirs) = self.heirs(group).await {
-            self.hand_over_to(group, &heirs).await;
+        if let Some(successors) = self.successors(group).await {
+            self.hand_over_to(group, &successors).await;
         }
     }
 
     /// `None` unless this node leads the range.
-    pub(super) async fn heirs(&self, group: &Group) -> Option<Heirs> {
+    pub(super) async fn successors(&self, group: &Group) -> Option<Successors> {
         if group.leader() != Some(self.node) {
             return None;
         }
         let members = members::members(&group.raft);
         let others = members.membership().voter_ids().filter(|&id| id != self.node.0).collect();
-        Some(Heirs::ask(&self.sender, group.range, others).await)
+        Some(Successors::ask(&self.sender, group.range, others).await)
     }
 
-    pub(super) async fn hand_over_to(&self, group: &Group, heirs: &Heirs) {
+    pub(super) async fn hand_over_to(&self, group: &Group, successors: &Successors) {
         let began = self.host.clock.now();
         let mut metrics = group.raft.metrics();
-        while let Some(heir) = heirs.best(group) {
+        while let Some(successor) = successors.best(group) {
             if self.host.clock.now() - began > TRANSFER_TIMEOUT {
                 tracing::info!(range = %group.range, "leadership transfer timed out; the remaining voters will hold an election");
                 return;
             }
-            if group.order_transfer(heir).await.is_err() {
+            if group.order_transfer(successor).await.is_err() {
                 return;
             }
             let handed = async {
@@ -110,7 +110,7 @@ impl Inner {
                 {}
             };
             if self.host.clock.timeout(TRANSFER_RETRY, handed).await.is_err() {
-                tracing::debug!(range = %group.range, heir, "the chosen voter is not leader yet");
+                tracing::debug!(range = %group.range, successor, "the chosen voter is not leader yet");
             }
         }
     }
@@ -130,7 +130,7 @@ impl Inner {
         outcome.map_err(|_| format!("{to} does not acknowledge new entries"))
     }
 
-    fn check_heir(&self, group: &Group, to: NodeId) -> Result<(), String> {
+    fn check_successor(&self, group: &Group, to: NodeId) -> Result<(), String> {
         // `leader` reads the metrics too, so call it before borrowing them.
         let is_led_here = group.leader() == Some(self.node);
         let metrics = group.raft.metrics();
@@ -158,7 +158,7 @@ impl Inner {
 mod tests {
     use super::*;
     use crate::network::{Addresses, Sender};
-    use crate::node::turnover::tests::{PATIENCE, RANGE, alone};
+    use crate::node::lifecycle::tests::{PATIENCE, RANGE, alone};
     use ashlar_host::TaskKind;
     use ashlar_wire::Security;
     use std::sync::Arc;

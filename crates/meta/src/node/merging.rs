@@ -8,7 +8,7 @@
 //! Until then, the leader retries. The root has already unassigned the ended range from all nodes.
 
 use super::inner::Inner;
-use super::turnover::Replica;
+use super::lifecycle::Replica;
 use crate::error::MetaError;
 use crate::storage::snapshot::SnapshotFile;
 use ashlar_types::{Interval, RangeDescriptor, RangeId};
@@ -58,7 +58,7 @@ impl Inner {
     /// names the obstacle.
     pub(crate) async fn release_keys(
         &self,
-        heir: RangeId,
+        successor: RangeId,
         ended: &RangeDescriptor,
     ) -> Result<(), String> {
         if self.has_released_keys(ended.id) {
@@ -66,8 +66,8 @@ impl Inner {
         }
         let busy = "this node is opening replicas";
         let _unopened = self.opening_due.try_lock().map_err(|_| busy.to_owned())?;
-        let _unborn = self.opening.creation_queue.deciding.lock().await;
-        self.check_claims(heir, ended.id, &ended.interval)?;
+        let _pending = self.opening.creation_queue.deciding.lock().await;
+        self.check_claims(successor, ended.id, &ended.interval)?;
         if !self.wal.state(ended.id).dropped {
             // The range was never on this node. Keep a split that is not yet applied from creating
             // it.
@@ -86,11 +86,16 @@ impl Inner {
         }
     }
 
-    fn check_claims(&self, heir: RangeId, ended: RangeId, keys: &Interval) -> Result<(), String> {
+    fn check_claims(
+        &self,
+        successor: RangeId,
+        ended: RangeId,
+        keys: &Interval,
+    ) -> Result<(), String> {
         let here = self.here().map_err(|error: MetaError| error.to_string())?;
         let claims = |other: &&Replica| {
             let id = other.now.id;
-            id != heir && (id == ended || overlap(&other.now.interval, keys))
+            id != successor && (id == ended || overlap(&other.now.interval, keys))
         };
         match here.iter().find(claims) {
             Some(other) => Err(format!("{} has not been removed from this node yet", other.now.id)),

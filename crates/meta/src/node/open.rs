@@ -1,9 +1,9 @@
 //! Opens a node's log and key-value store, and the replicas stored in them.
 
+use super::free_space::DiskSpace;
 use super::inner::Inner;
 use super::read_timer::ReadTimer;
-use super::resting::pause_after;
-use super::room::DiskSpace;
+use super::restart::pause_after;
 use super::shutdown::shut;
 use crate::backup::unfinished_mark;
 use crate::codec::{Origin, log_id_bytes, read_log_id, read_vote};
@@ -13,17 +13,17 @@ use crate::group::Group;
 use crate::group::replicas::{Replicas, Waiting};
 use crate::group::roster::Roster;
 use crate::identity::boots::{Boot, Boots};
-use crate::identity::life::Life;
+use crate::identity::restore_generation::RestoreGeneration;
 use crate::membership::directory::Directory;
 use crate::network::{Addresses, Peers, Sender};
 use crate::raft::{LogId, library_config};
-use crate::replica::birth::{
-    Birth, Births, Created, CreationQueue, FoundingList, parents_first, split_off_since,
+use crate::replica::corruption::Corruption;
+use crate::replica::creation::{
+    Created, Creation, CreationQueue, Creations, FoundingList, parents_first, split_off_since,
 };
-use crate::replica::breakage::Breakage;
-use crate::replica::ledger::recount;
 use crate::replica::machine::{Machine, Raft, State, forget_rows, read_applied, write_first};
-use crate::replica::refill::{Damaged, Removal};
+use crate::replica::range_state::recount;
+use crate::replica::resync::{Damaged, Removal};
 use crate::storage::log::{LogStore, has_had};
 use crate::storage::snapshot::{SnapshotError, Snapshots, Turns, remove_unfinished};
 use ashlar_catalog::{MapError, OrderedMap};
@@ -53,7 +53,7 @@ pub(super) struct Opening {
     reserve_bytes_max: u64,
     wal: Wal,
     pub(super) creation_queue: Arc<CreationQueue>,
-    pub(super) breakage: Arc<Breakage>,
+    pub(super) corruption: Arc<Corruption>,
     pub(super) stall_timer: Arc<StallTimer>,
     pub(super) read_timer: Arc<ReadTimer>,
     turns: Turns,
@@ -96,7 +96,7 @@ impl Opening {
             ..WalConfig::new(config.dir.join("wal"))
         };
         let wal = Wal::open(&host, wal)?;
-        let breakage = Arc::new(Breakage::new(&host, config.dir.join("map")));
+        let corruption = Arc::new(Corruption::new(&host, config.dir.join("map")));
         let stall_timer = StallTimer::new(host.clock.clone());
         let read_timer = ReadTimer::new(host.clock.clone());
         Ok(Self {
@@ -105,15 +105,15 @@ impl Opening {
             reserve_bytes_max,
             wal,
             creation_queue,
-            breakage,
+            corruption,
             stall_timer,
             read_timer,
             turns: Turns::default(),
         })
     }
 
-    fn births(&self, cluster: ClusterId) -> Births {
-        Births { cluster, node: self.config.node, creation_queue: self.creation_queue.clone() }
+    fn creations(&self, cluster: ClusterId) -> Creations {
+        Creations { cluster, node: self.config.node, creation_queue: self.creation_queue.clone() }
     }
 
     /// Lists the stored replicas. On a node that has never bootstrapped, durably creates those of
@@ -136,8 +136,8 @@ impl Opening {
             lost.retain(|range| !self.wal.state(range.id).dropped);
             return Ok(Founded { stored, lost });
         }
-        for birth in lacking.into_iter().flat_map(FoundingList::births) {
-            stored.push(birth.write(&self.wal).await?);
+        for creation in lacking.into_iter().flat_map(FoundingList::creations) {
+            stored.push(creation.write(&self.wal).await?);
         }
         // Mark the node before any replica runs, so that one that has voted is never bootstrapped
         // again.
@@ -186,7 +186,7 @@ impl Opening {
         let has_crashed = exists("map") && !exists(CLEAN_MARK);
         let map = self.open_map(&stored)?;
         self.log_rebuild(&*map, &stored, has_crashed);
-        let map = self.breakage.watch(self.stall_timer.watch(self.read_timer.watch(map)));
+        let map = self.corruption.watch(self.stall_timer.watch(self.read_timer.watch(map)));
         let config = &self.config;
         let own = Boot { incarnation: config.incarnation, nonce: self.host.random.next_u64() };
         let boots = Arc::new(Boots::load(self.wal.clone(), config.node.0, own));
@@ -194,7 +194,7 @@ impl Opening {
             host: self.host.clone(),
             dialer,
             addresses,
-            life: Arc::new(Life::load(self.wal.clone(), cluster)),
+            life: Arc::new(RestoreGeneration::load(self.wal.clone(), cluster)),
             node: config.node,
             boots: boots.clone(),
             heartbeats: Arc::default(),
@@ -389,8 +389,8 @@ impl Opening {
                 .map_err(MetaError::Settings)?;
             let clock = self.host.clock.clone();
             let log = LogStore::new(self.wal.clone(), range, created.first(), clock);
-            let births = self.births(created.cluster());
-            let machine = Machine::new(state.clone(), births, created.reinitialised_at());
+            let creations = self.creations(created.cluster());
+            let machine = Machine::new(state.clone(), creations, created.reinitialised_at());
             let machine = machine.map_err(|error| unopened(&state, &error))?;
             let peers = Peers::new(sender.clone(), range);
             let read_quorum = peers.read_quorum.clone();
@@ -551,7 +551,7 @@ impl Opening {
     ) -> Result<Created, MetaError> {
         let range = removal.descriptor().id;
         let own = self.wal.state(range).vote.and_then(|bytes| read_vote(bytes).ok());
-        Ok(Birth::refilled(cluster, removal, own).write(&self.wal).await?)
+        Ok(Creation::resynced(cluster, removal, own).write(&self.wal).await?)
     }
 
     /// Opens the store if it can be trusted, and otherwise an empty one to rebuild from snapshots
@@ -569,7 +569,7 @@ impl Opening {
         let is_left = !clean && self.config.engine.must_be_clean() && disk.exists(&dir);
         let is_discarded = ashlar_map::is_half_discarded(&**disk, &dir);
         if is_discarded {
-            self.breakage.check_disk()?;
+            self.corruption.check_disk()?;
         }
         let ends_starts = ashlar_map::unended_openings(&**disk, &dir) >= OPENINGS_MAX;
         if is_left || is_discarded || ends_starts {

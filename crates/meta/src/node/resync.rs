@@ -1,14 +1,14 @@
-//! The loop that asks leaders to resync, add or remove this node's replicas. `refill` describes the protocol.
+//! The loop that asks leaders to resync, add or remove this node's replicas. `replica::resync` describes the protocol.
 
 use super::inner::Inner;
-use crate::codec::RefillAnswer;
+use crate::codec::ResyncAnswer;
 use crate::group::Group;
 use crate::group::sleep::Role;
 use crate::membership::members::{CHANGE_TIMEOUT, is_alone, members};
 use crate::network::Peers;
 use crate::raft::{Instant, Vote, WatchReceiver};
-use crate::replica::birth::NEVER_HERE;
-use crate::replica::refill::{Damaged, Reason, Removal, show_damaged};
+use crate::replica::creation::NEVER_HERE;
+use crate::replica::resync::{Damaged, Reason, Removal, show_damaged};
 use ashlar_types::{NodeId, RangeDescriptor, RangeId, bug};
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -42,13 +42,13 @@ pub(crate) async fn run(node: Weak<Inner>) {
         }
         let damaged = inner.replicas.damaged();
         alarm(&inner, &damaged);
-        let refills = damaged.into_iter().map(|replica| refill(&inner, replica));
+        let resyncs = damaged.into_iter().map(|replica| resync(&inner, replica));
         let groups = inner.awake_groups().into_iter();
         let (inside, outside): (Vec<_>, Vec<_>) =
             groups.partition(|group| !may_be_outside(&inner, group));
         drop(inside);
         let joins = outside.into_iter().map(|group| join_or_leave(&inner, group));
-        futures::future::join(futures::future::join_all(refills), futures::future::join_all(joins))
+        futures::future::join(futures::future::join_all(resyncs), futures::future::join_all(joins))
             .await;
         let clock = inner.host.clock.clone();
         drop(inner);
@@ -113,7 +113,7 @@ fn alarm(inner: &Inner, damaged: &[Damaged]) {
 
 /// Has a closed replica removed from the membership, then deletes it or replaces it with an empty
 /// one.
-async fn refill(inner: &Arc<Inner>, replica: Damaged) {
+async fn resync(inner: &Arc<Inner>, replica: Damaged) {
     let range = replica.descriptor.id;
     let leaves = is_others(inner, range) || replica.reason == Reason::Leaves;
     // A new range would be in the WAL. An unknown one that is not comes from a changed bootstrap
@@ -139,12 +139,12 @@ async fn refill(inner: &Arc<Inner>, replica: Damaged) {
         return inner.replicas.note_standing(range, waits.to_owned());
     }
     let answer = if !leaves && inner.has_missed_split(&replica) {
-        Ok(RefillAnswer::Removed { vote: Vote::new(0, inner.node.0), confirmed: NEVER_HERE })
+        Ok(ResyncAnswer::Removed { vote: Vote::new(0, inner.node.0), confirmed: NEVER_HERE })
     } else {
         ask(inner, &replica.descriptor, false).await
     };
     let standing = match answer {
-        Ok(RefillAnswer::Removed { vote, confirmed }) => {
+        Ok(ResyncAnswer::Removed { vote, confirmed }) => {
             let Damaged { descriptor, origin, .. } = replica;
             let removal = Removal::told(descriptor, origin, vote, confirmed);
             let done = match leaves {
@@ -176,7 +176,7 @@ async fn join_or_leave(inner: &Inner, group: Arc<Group>) {
     }
     match ask(inner, &group.descriptor(), true).await {
         // Silence alone is not enough: a range without a leader may need this replica's vote.
-        Ok(RefillAnswer::Outside) if is_others => inner.close_to_leave(&group).await,
+        Ok(ResyncAnswer::Outside) if is_others => inner.close_to_leave(&group).await,
         Err(_) if is_others && bug!("leaves-unasked") => inner.close_to_leave(&group).await,
         Ok(answer) => tracing::debug!(range = %group.range, ?answer, "resync response received"),
         Err(standing) => {
@@ -191,7 +191,7 @@ async fn ask(
     inner: &Inner,
     descriptor: &RangeDescriptor,
     emptied: bool,
-) -> Result<RefillAnswer, String> {
+) -> Result<ResyncAnswer, String> {
     let range = descriptor.id;
     let peers = Peers::new(inner.sender.clone(), range);
     let holders = inner.directory.holders(range).unwrap_or_else(|| descriptor.voters.clone());
@@ -202,12 +202,12 @@ async fn ask(
             continue;
         }
         asked.push(voter);
-        match peers.peer(voter.0).ask_refill(emptied, REQUEST_TIMEOUT).await {
-            Ok(RefillAnswer::NotLeader(leader)) => {
+        match peers.peer(voter.0).ask_resync(emptied, REQUEST_TIMEOUT).await {
+            Ok(ResyncAnswer::NotLeader(leader)) => {
                 said.push(format!("{voter} is not the leader"));
                 leader.into_iter().for_each(|leader| next.push_front(NodeId(leader)));
             }
-            Ok(RefillAnswer::NotYet(why)) => return Err(format!("leader {voter}: {why}")),
+            Ok(ResyncAnswer::NotYet(why)) => return Err(format!("leader {voter}: {why}")),
             Ok(decided) => return Ok(decided),
             Err(error) => said.push(format!("cannot reach {voter}: {error}")),
         }

@@ -1,14 +1,14 @@
 //! Serves commands and reads: finds the replica, checks epoch and version, then proposes or reads.
 
 use super::agreement;
+use super::free_space::{added_bucket, added_setting, adds_rows, may_add_rows, needs_space};
 use super::inner::Inner;
-use super::room::{added_bucket, added_setting, adds_rows, may_add_rows, needs_space};
 use crate::group::submission::Submission;
 use crate::group::{Group, NotDone, no_quorum};
 use crate::raft::WatchReceiver;
-use crate::replica::ledger::{CommandResult, Proposal, Reader, Unanswered};
 use crate::replica::machine::State;
-use crate::replica::refill::Reason;
+use crate::replica::range_state::{CommandResult, Proposal, Reader, Unanswered};
+use crate::replica::resync::Reason;
 use ashlar_catalog::{CatalogError, RangeReader};
 use ashlar_types::journal::JournalQuery;
 use ashlar_types::{

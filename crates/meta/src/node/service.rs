@@ -12,13 +12,13 @@ use crate::backup::cut;
 use crate::codec::{
     Astray, BadBytes, Envelope, Heartbeat, HeartbeatAnswer, Message, Witness, append_result_bytes,
     arrived_bytes, astray_bytes, batch_of, heartbeat_answers_bytes, read_message,
-    refill_answer_bytes, vote_bytes, vote_response_bytes, witness_bytes,
+    resync_answer_bytes, vote_bytes, vote_response_bytes, witness_bytes,
 };
 use crate::group::submission::Submission;
 use crate::group::{Group, NotDone};
 use crate::identity::boots::{Boot, BootRefused};
-use crate::membership::heirs::SLOW_STORE;
 use crate::membership::members;
+use crate::membership::successors::SLOW_STORE;
 use crate::network::FRAME_BYTES_MAX;
 use crate::network::heartbeat_stream::STREAM_OFFER;
 use crate::network::heartbeats::SHORT_OF_ROOM;
@@ -26,9 +26,9 @@ use crate::raft::{
     AppendEntriesRequest, BoxStream, Entry, EntryPayload, Snapshot, SnapshotMeta,
     StreamAppendError, StreamAppendResult, Types, Vote, WatchReceiver,
 };
-use crate::replica::ledger::joined_by;
 use crate::replica::machine::NotTaken;
 use crate::replica::marks::ASKED_MAX;
+use crate::replica::range_state::joined_by;
 use crate::storage::log::has_had;
 use crate::storage::snapshot::{Arriving, Sent, SnapshotError, SnapshotFile};
 use ashlar_host::{Clock, Monotonic, TaskKind};
@@ -93,7 +93,7 @@ impl RaftService {
                 "cluster id or restore generation mismatch: this node belongs to cluster {}",
                 here.cluster
             );
-            let details = astray_bytes(Astray::Life(here.cluster, life.number()));
+            let details = astray_bytes(Astray::RestoreGeneration(here.cluster, life.number()));
             return Err(Status::with_details(Code::FailedPrecondition, told, details));
         }
         if envelope.to != here.node.0 {
@@ -275,7 +275,7 @@ impl raft_server::Raft for RaftService {
         let frame = request.into_inner();
         let range = frame.range;
         let (group, envelope, message) = self.open(frame).await?;
-        let Message::Refill { emptied } = message else {
+        let Message::Resync { emptied } = message else {
             return Err(Status::invalid_argument("a resync request was expected"));
         };
         let answer = members::answer(
@@ -286,7 +286,7 @@ impl raft_server::Raft for RaftService {
             emptied,
         )
         .await;
-        Ok(Response::new(Frame { range, body: refill_answer_bytes(&answer), last: true }))
+        Ok(Response::new(Frame { range, body: resync_answer_bytes(&answer), last: true }))
     }
 
     async fn hashes(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {

@@ -5,7 +5,7 @@ use super::open::CLEAN_MARK;
 use crate::group::Group;
 use crate::group::replicas::show_leader;
 use crate::identity::boots::Boots;
-use crate::replica::breakage::Breakage;
+use crate::replica::corruption::Corruption;
 use ashlar_catalog::OrderedMap;
 use ashlar_host::Shutdown;
 use std::sync::{Arc, Weak};
@@ -89,7 +89,7 @@ impl Inner {
 pub(super) async fn leave_when_unfit(
     node: Weak<Inner>,
     boots: Arc<Boots>,
-    breakage: Arc<Breakage>,
+    corruption: Arc<Corruption>,
     stopping: Shutdown,
     shutdown: Shutdown,
 ) {
@@ -98,7 +98,7 @@ pub(super) async fn leave_when_unfit(
         () = stopping.requested() => return,
         () = shutdown.requested() => return,
         _ = boots.until_outdated() => false,
-        () = breakage.until_found() => true,
+        () = corruption.until_found() => true,
     };
     let Some(inner) = node.upgrade() else { return };
     if hands_over {

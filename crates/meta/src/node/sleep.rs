@@ -1,6 +1,6 @@
 //! Puts the idle ranges that this node leads to sleep, and sends one heartbeat per peer in their place.
 //!
-//! The follower's side is `sleep_service`. See `docs/internals/replication.md`.
+//! The follower's side is `sleep_service`. See `docs/internals/raft.md`.
 
 use super::inner::Inner;
 use crate::group::Group;
@@ -174,8 +174,8 @@ impl Inner {
 
 #[cfg(test)]
 mod tests {
+    use crate::node::lifecycle::tests::{PATIENCE, RANGE, alone};
     use crate::node::shutdown::shut;
-    use crate::node::turnover::tests::{PATIENCE, RANGE, alone};
     use std::time::Duration;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

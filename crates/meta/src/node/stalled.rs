@@ -72,13 +72,13 @@ impl Inner {
     }
 
     async fn resign_from(&self, group: &Group) {
-        let Some(heirs) = self.heirs(group).await else { return };
-        if !heirs.has_confirmed() || !self.is_store_stalled() {
+        let Some(successors) = self.successors(group).await else { return };
+        if !successors.has_confirmed() || !self.is_store_stalled() {
             return;
         }
         if !group.has_ordered_transfer() {
             tracing::warn!(range = %group.range, "transferring leadership because the metadata store is stalled; check its disk");
         }
-        self.hand_over_to(group, &heirs).await;
+        self.hand_over_to(group, &successors).await;
     }
 }

@@ -1,6 +1,6 @@
 //! Checks a metadata directory without changing it, so that a node can choose among its copies.
 
-use super::birth::Created;
+use super::creation::Created;
 use crate::storage::snapshot::SnapshotFile;
 use ashlar_host::{Disk, Host};
 use ashlar_types::RangeId;

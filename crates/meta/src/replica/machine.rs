@@ -11,10 +11,10 @@
 //! snapshot, it can be rebuilt only from the parent's snapshot and log. The parent therefore
 //! snapshots its children before replacing its own snapshot (R8).
 
-use super::birth::{Birth, Births, Born, Created, Parted};
-use super::ledger::{Effect, Ledger, Reader, recount, removable_spans, spans};
+use super::creation::{Created, Creation, Creations, NewReplica, Parted};
 use super::marks::Marks;
 use super::new_content::NewContent;
+use super::range_state::{Effect, RangeState, Reader, recount, removable_spans, spans};
 use super::tail::Tail;
 use super::time::EntryTime;
 use crate::changes::Subscribers;
@@ -357,14 +357,14 @@ impl State {
         self.outgrown.get().map(String::as_str)
     }
 
-    fn note_descriptor(&self, ledger: &Ledger) {
-        self.apply_version.store(ledger.apply_version(), Ordering::Relaxed);
-        self.time.note_applied(ledger.time_ms());
-        self.next_expiry_ms.store(ledger.next_expiry_ms(), Ordering::Relaxed);
-        let (has_joined, has_unreported_merge) = ledger.merges();
+    fn note_descriptor(&self, range_state: &RangeState) {
+        self.apply_version.store(range_state.apply_version(), Ordering::Relaxed);
+        self.time.note_applied(range_state.time_ms());
+        self.next_expiry_ms.store(range_state.next_expiry_ms(), Ordering::Relaxed);
+        let (has_joined, has_unreported_merge) = range_state.merges();
         self.has_joined.store(has_joined, Ordering::Relaxed);
         self.has_unreported_merge.store(has_unreported_merge, Ordering::Relaxed);
-        let Some(applied) = ledger.descriptor() else { return };
+        let Some(applied) = range_state.descriptor() else { return };
         let mut known = self.descriptor.lock();
         if **known != *applied {
             *known = Arc::new(applied.clone());
@@ -668,16 +668,16 @@ impl State {
         if applied.is_none() {
             remove_all_rows(&*self.map, &self.first)?;
         }
-        let loaded = Ledger::load(&*self.map.view(), &self.first, self.versions);
-        let (ledger, writes) = self.noted(loaded)?;
+        let loaded = RangeState::load(&*self.map.view(), &self.first, self.versions);
+        let (range_state, writes) = self.noted(loaded)?;
         self.map.write(writes).map_err(failed)?;
-        self.note_descriptor(&ledger);
-        let begins = applied.map(|applied| (applied.index, ledger.hash()));
+        self.note_descriptor(&range_state);
+        let begins = applied.map(|applied| (applied.index, range_state.hash()));
         self.marks.lock().begin(begins);
         *self.doubt.lock() = Doubt::None;
-        *self.reader.lock() = Some(ledger.reader());
+        *self.reader.lock() = Some(range_state.reader());
         self.report_change();
-        Ok(AppliedState { ledger, membership })
+        Ok(AppliedState { range_state, membership })
     }
 
     /// Applies entries in order, one batch each, and answers their proposers. Stops at a split,
@@ -738,7 +738,7 @@ impl State {
                 self.churn_bytes.fetch_add(batch.len() as u64, Ordering::Relaxed);
                 let is_joint = at.membership.membership().get_joint_config().len() > 1
                     && !bug!("split-between-members");
-                let applied = at.ledger.apply(&*view, entry.log_id.index, is_joint, &batch);
+                let applied = at.range_state.apply(&*view, entry.log_id.index, is_joint, &batch);
                 if applied.is_err() {
                     // The in-memory state may reflect only part of the entry.
                     *self.reader.lock() = None;
@@ -761,7 +761,7 @@ impl State {
         }
         writes.put(applied_key(self.range), applied_value(entry, &at.membership));
         self.map.write(writes).map_err(failed)?;
-        self.note_descriptor(&at.ledger);
+        self.note_descriptor(&at.range_state);
         Ok(results)
     }
 
@@ -773,7 +773,7 @@ impl State {
         waiting: Waiting,
         results: Results,
     ) {
-        let mark = (entry.index, at.ledger.hash());
+        let mark = (entry.index, at.range_state.hash());
         self.marks.lock().note(mark);
         self.report_change();
         self.apply_seconds.record(elapsed(&*self.host.clock, began));
@@ -974,7 +974,7 @@ impl State {
 
 /// The catalog state machine and the membership after the last applied entry.
 struct AppliedState {
-    ledger: Ledger,
+    range_state: RangeState,
     membership: StoredMembership,
 }
 
@@ -995,7 +995,7 @@ pub(crate) type Raft = RaftOf<Machine>;
 /// openraft's state machine for one group.
 pub(crate) struct Machine {
     state: Arc<State>,
-    births: Births,
+    creations: Creations,
     /// The replica may have been a member up to this index before it was reinitialised. Splits up
     /// to here create no local child.
     reinitialised_at: Option<u64>,
@@ -1007,11 +1007,11 @@ impl Machine {
     /// Loads the state machine, which is the only writer of the range's rows.
     pub(crate) fn new(
         state: Arc<State>,
-        births: Births,
+        creations: Creations,
         reinitialised_at: Option<u64>,
     ) -> io::Result<Self> {
         let applied_state = Some(state.load()?);
-        Ok(Self { state, births, reinitialised_at, applied_state })
+        Ok(Self { state, creations, reinitialised_at, applied_state })
     }
 
     /// Applies a split. The child is recorded in the WAL before any of its rows are written.
@@ -1025,7 +1025,7 @@ impl Machine {
         pending_split: PendingSplit,
     ) -> io::Result<AppliedState> {
         let child = pending_split.child.id;
-        let _deciding = self.births.creation_queue.deciding.lock().await;
+        let _deciding = self.creations.creation_queue.deciding.lock().await;
         let known = Created::stored(&self.state.wal, child)?;
         let known = known.filter(|_| !bug!("replay-begins-the-child-anew"));
         let may_have_been = self
@@ -1037,7 +1037,7 @@ impl Machine {
             Some(known) => known.first() == Some(pending_split.entry),
             None => !may_have_been && !has_left,
         };
-        let born = match known {
+        let new_replica = match known {
             None if inherits => Some(self.create_child(&at, &pending_split).await?),
             Some(_) | None => None,
         };
@@ -1049,8 +1049,8 @@ impl Machine {
         let written = written.await;
         // Hand over the child even if the write failed. It exists in the WAL, and waits until this
         // range restarts and passes the split.
-        if let Some(born) = born {
-            self.births.creation_queue.bring(born);
+        if let Some(new_replica) = new_replica {
+            self.creations.creation_queue.bring(new_replica);
         }
         written
     }
@@ -1059,7 +1059,7 @@ impl Machine {
         &self,
         at: &AppliedState,
         pending_split: &PendingSplit,
-    ) -> io::Result<Born> {
+    ) -> io::Result<NewReplica> {
         let state = self.state.child(&pending_split.child)?;
         // Register the child before this range can publish a snapshot past the split (R8).
         self.state.adopt(&state);
@@ -1069,8 +1069,8 @@ impl Machine {
             split: pending_split.entry,
             membership: at.membership.clone(),
         };
-        let birth = Birth::parted(&self.births, parted).write(&self.state.wal).await;
-        Ok(Born { created: birth.map_err(io::Error::other)?, state })
+        let creation = Creation::parted(&self.creations, parted).write(&self.state.wal).await;
+        Ok(NewReplica { created: creation.map_err(io::Error::other)?, state })
     }
 
     async fn record(&self, record: Record) -> io::Result<()> {
@@ -1160,7 +1160,7 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    /// Returns `None` if too many snapshots are being built. `keeper` triggers this one again.
+    /// Returns `None` if too many snapshots are being built. `maintenance` triggers this one again.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
         let turn = self.state.snapshots.turn();
         if turn.is_none() && !force {
@@ -1207,7 +1207,7 @@ impl RaftStateMachine<Types> for Machine {
 mod tests {
     use super::*;
     use crate::raft::log_id;
-    use crate::replica::ledger::Unanswered;
+    use crate::replica::range_state::Unanswered;
     use crate::storage::snapshot::WRITTEN_AT_ONCE;
     use ashlar_catalog::{MapError, Visit};
     use ashlar_host::{Disk, SimDisk};
@@ -1355,8 +1355,8 @@ mod tests {
     async fn l1_who_asks_for_the_first_snapshot_of_what_has_split_off_holds_up_nobody() {
         let directory = tempfile::tempdir().expect("a directory");
         let parent = state(directory.path());
-        let births =
-            Births { cluster: ClusterId(7), node: NodeId(1), creation_queue: Arc::default() };
+        let creations =
+            Creations { cluster: ClusterId(7), node: NodeId(1), creation_queue: Arc::default() };
         let (split, whole) = (log_id(1, 7), descriptor(4, 2, 5, 9));
         let parted = Parted {
             child: whole.clone(),
@@ -1364,11 +1364,11 @@ mod tests {
             split,
             membership: StoredMembership::default(),
         };
-        Birth::parted(&births, parted).write(&parent.wal).await.expect("born");
+        Creation::parted(&creations, parted).write(&parent.wal).await.expect("born");
         let child = child_of(&parent, directory.path());
         put_head(&child, &whole);
         put_applied(&child, 9);
-        let mut machine = Machine::new(child.clone(), births, None).expect("loaded");
+        let mut machine = Machine::new(child.clone(), creations, None).expect("loaded");
 
         let in_the_way = directory.path().join("range-4.building");
         std::fs::create_dir(&in_the_way).expect("made");
@@ -1497,9 +1497,9 @@ mod tests {
     async fn l1_a_node_writes_a_few_snapshots_at_once_however_many_are_due() {
         let directory = tempfile::tempdir().expect("a directory");
         let state = Arc::new(state(directory.path()));
-        let births =
-            Births { cluster: ClusterId(7), node: NodeId(1), creation_queue: Arc::default() };
-        let mut machine = Machine::new(state.clone(), births, None).expect("loaded");
+        let creations =
+            Creations { cluster: ClusterId(7), node: NodeId(1), creation_queue: Arc::default() };
+        let mut machine = Machine::new(state.clone(), creations, None).expect("loaded");
         let other = state.snapshots.of(4);
         let mut others: Vec<_> = (0..WRITTEN_AT_ONCE).map(|_| other.turn()).collect();
         assert!(others.iter().all(Option::is_some));

@@ -5,7 +5,7 @@ use super::sources::{Source, Sources};
 use super::tiling::Tile;
 use crate::backup::{BackupError, Installation, RestoreTo};
 use crate::raft::{LogId, log_id};
-use crate::replica::ledger::spans;
+use crate::replica::range_state::spans;
 use crate::storage::snapshot::SnapshotWriter;
 use ashlar_catalog::{CatalogError, KnownHolds, OrderedMap, Reconciliation, Root};
 use ashlar_host::Host;

@@ -5,7 +5,7 @@ use super::sources::{Replica, Source, Sources};
 use super::tiling::{Claim, Tile};
 use crate::backup::{BackupError, ranges_of};
 use crate::raft::LogId;
-use crate::replica::ledger::Ledger;
+use crate::replica::range_state::RangeState;
 use ashlar_catalog::{OrderedMap, Root, first_id_at};
 use ashlar_types::holds::{Hold, HoldKind, Holds};
 use ashlar_types::{ClusterMap, Epoch, Interval, LOST, RangeId};
@@ -122,7 +122,7 @@ impl Sources {
         let (mut claims, mut merged) = (BTreeMap::new(), Vec::new());
         while let Some(id) = pending.pop_first() {
             let Some(state) = self.replay(id, &salvage.splits, u64::MAX)? else { continue };
-            let Ledger::Range(range) = &state.ledger else { continue };
+            let RangeState::Range(range) = &state.range_state else { continue };
             let mut splits = self.archived_splits(range.descriptor())?;
             splits.extend(&state.splits);
             pending.extend(splits.keys());
@@ -155,7 +155,7 @@ impl Sources {
             .filter(|one| one.stream.range == state.range && one.last_index < state.next());
         let range = SalvagedRange {
             source: state.source.clone(),
-            time_ms: archives.map(|one| one.time_ms).fold(state.ledger.time_ms(), u64::max),
+            time_ms: archives.map(|one| one.time_ms).fold(state.range_state.time_ms(), u64::max),
             generation,
             is_complete: is_newest && quorum.is_complete,
             has_quorum: is_newest && quorum.can_elect,

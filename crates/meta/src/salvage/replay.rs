@@ -7,8 +7,8 @@ use crate::backup::{BackupError, rows_in};
 use crate::codec::{batch_of, read_entry};
 use crate::config::Versions;
 use crate::raft::{EntryPayload, LogId, Membership};
-use crate::replica::ledger::Ledger;
 use crate::replica::machine::remove_spans;
+use crate::replica::range_state::RangeState;
 use ashlar_catalog::{CatalogError, OrderedMap, ended_intervals};
 use ashlar_map::MemMap;
 use ashlar_types::{RangeDescriptor, RangeId, bug};
@@ -22,7 +22,7 @@ pub(super) type Splits = BTreeMap<RangeId, (RangeId, LogId)>;
 pub(super) struct Replayed {
     pub(super) range: RangeId,
     pub(super) rows: MemMap,
-    pub(super) ledger: Ledger,
+    pub(super) range_state: RangeState,
     pub(super) last: Option<LogId>,
     /// The newest entry that a snapshot or the archive proves to be committed.
     pub(super) committed: Option<LogId>,
@@ -182,13 +182,13 @@ impl Sources {
 
 impl Replayed {
     fn new(rows: MemMap, first: &RangeDescriptor, source: Source) -> Result<Self, BackupError> {
-        let (ledger, writes) = Ledger::load(&*rows.view(), first, Versions::default())?;
+        let (range_state, writes) = RangeState::load(&*rows.view(), first, Versions::default())?;
         rows.write(writes).map_err(CatalogError::from)?;
         let (membership, splits) = (Membership::default(), Splits::new());
         Ok(Self {
             range: first.id,
             rows,
-            ledger,
+            range_state,
             last: None,
             committed: None,
             membership,
@@ -217,7 +217,7 @@ impl Replayed {
 
     fn apply_batch(&mut self, id: LogId, batch: &[u8]) -> Result<(), BackupError> {
         let is_joint = self.membership.get_joint_config().len() > 1;
-        let effect = self.ledger.apply(&*self.rows.view(), id.index, is_joint, batch)?;
+        let effect = self.range_state.apply(&*self.rows.view(), id.index, is_joint, batch)?;
         if let Some(ended) = &effect.joined {
             remove_spans(&self.rows, ended_intervals(ended))?;
         }

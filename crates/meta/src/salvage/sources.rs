@@ -3,9 +3,9 @@
 use crate::archive::{self, ArchivedRange};
 use crate::backup::{BackupError, read_backup, saved_name, unfinished_mark};
 use crate::codec::read_log_id;
-use crate::identity::life::Life;
+use crate::identity::restore_generation::RestoreGeneration;
 use crate::raft::{LogId, log_id};
-use crate::replica::birth::Created;
+use crate::replica::creation::Created;
 use crate::storage::snapshot::{SnapshotError, SnapshotFile};
 use ashlar_catalog::Root;
 use ashlar_host::{Host, ReadOnlyDisk};
@@ -179,7 +179,7 @@ impl Sources {
         }
         match Wal::open(&self.host, WalConfig::new(log)) {
             Ok(wal) => {
-                let life = Life::load(wal.clone(), cluster).number();
+                let life = RestoreGeneration::load(wal.clone(), cluster).number();
                 let replica = Replica { dir: dir.to_owned(), current_on, wal, life };
                 if replica.ranges().all(|created| created.cluster() == cluster) {
                     self.replicas.push(replica);

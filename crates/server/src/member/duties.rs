@@ -44,7 +44,7 @@ pub(crate) struct Duties {
     pub(crate) client: Client,
     pub(crate) dialer: Dialer,
     pub(crate) last_check: LastCheck,
-    pub(crate) herald: Herald,
+    pub(crate) announcer: Herald,
     pub(crate) data: Option<Arc<DataNode>>,
     pub(crate) book: AddressBook,
     pub(crate) dir: Arc<NodeDir>,
@@ -199,11 +199,11 @@ impl Duties {
             // while the root does not answer, it would not hear of this start either
             let root = root_voters(&self.client).await;
             if let Some(root) = &root
-                && self.herald.is_heard(root).await
+                && self.announcer.is_heard(root).await
             {
                 return true;
             }
-            if self.herald.is_outdated() || !self.waits(POLL_EVERY).await {
+            if self.announcer.is_outdated() || !self.waits(POLL_EVERY).await {
                 return false;
             }
             if unheard.for_too_long(root.is_some(), self.host.clock.now()) {
@@ -218,9 +218,9 @@ impl Duties {
     /// A node that is refused serves no metadata, and is not ready for anything else. If it is an old image, or a copy, its disks
     /// may be as old, and its directory cannot tell: they are out, so that what they lack counts as unknown, and not as lost (D4).
     pub(crate) async fn leave_when_outdated(self) {
-        let why = self.herald.until_outdated().await;
+        let why = self.announcer.until_outdated().await;
         self.readiness.set("node", false, &why);
-        let why = self.herald.until_behind().await;
+        let why = self.announcer.until_behind().await;
         self.readiness.set("node", false, &why);
         self.put_all_out(&why).await;
     }

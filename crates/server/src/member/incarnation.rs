@@ -30,7 +30,7 @@ pub(crate) struct Advance {
     pub(crate) host: Host,
     pub(crate) dir: Arc<NodeDir>,
     pub(crate) client: Client,
-    pub(crate) herald: Herald,
+    pub(crate) announcer: Herald,
     /// Who votes in the root, as it has said last. It may have no leader for a while.
     pub(crate) root: Vec<NodeId>,
     /// What it has come to; at first that of the boot.
@@ -62,7 +62,7 @@ impl Advance {
     async fn until_heard_by_all(&self) {
         loop {
             if let Some(root) = root_voters(&self.client).await
-                && self.herald.is_heard_by_all(&root).await
+                && self.announcer.is_heard_by_all(&root).await
             {
                 return;
             }
@@ -71,7 +71,7 @@ impl Advance {
     }
 
     async fn raise(&mut self) {
-        if self.herald.tell(&self.root, self.reached).await == 0 {
+        if self.announcer.tell(&self.root, self.reached).await == 0 {
             return;
         }
         let dir = self.dir.clone();
@@ -83,7 +83,7 @@ impl Advance {
             }
         }
         // who does not hear it now hears it before the next raise
-        self.herald.tell(&self.root, self.reached).await;
+        self.announcer.tell(&self.root, self.reached).await;
     }
 
     /// `false`: the node stops.

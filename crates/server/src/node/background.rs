@@ -105,7 +105,7 @@ fn duties(parts: &Parts, best_profile: bool) -> Result<Duties> {
         client: storage.client.clone(),
         dialer: storage.dialer.clone(),
         last_check: parts.roster.last_check.clone(),
-        herald: storage.herald.clone(),
+        announcer: storage.announcer.clone(),
         data: storage.data.clone(),
         book: storage.book.clone(),
         dir: setup.dir.clone(),
@@ -125,7 +125,7 @@ fn start_member(runner: &mut Runner, duty: &Duties, identity: &Identity, address
         host: duty.host.clone(),
         dir: duty.dir.clone(),
         client: duty.client.clone(),
-        herald: duty.herald.clone(),
+        announcer: duty.announcer.clone(),
         root: Vec::new(),
         reached: identity.incarnation,
     };

@@ -22,7 +22,7 @@ use std::time::Duration;
 /// The node's own storage, and its access to that of the other nodes.
 pub(super) struct Storage {
     pub(super) client: Client,
-    pub(super) herald: Herald,
+    pub(super) announcer: Herald,
     pub(super) meta: Option<Arc<MetaNode>>,
     pub(super) data: Option<Arc<DataNode>>,
     pub(super) dialer: Dialer,
@@ -48,15 +48,15 @@ impl Storage {
         let discovered = AddressBook::default();
         let addresses = addresses(&book, &discovered);
         let meta = start_meta(host, config, enrolled, &dialer, addresses.clone()).await?;
-        let herald = match &meta {
+        let announcer = match &meta {
             Some(meta) => meta.herald(),
-            None => herald(host, &enrolled.identity, &dialer, addresses),
+            None => announcer(host, &enrolled.identity, &dialer, addresses),
         };
         let client =
             Client::start(host.clone(), dialer.clone(), client_config(enrolled, config)).await;
         client.set_replication_limit(config.data.replicate_up_to_bytes);
         client.set_inline_limit(config.meta.inline_up_to_bytes);
-        Ok(Self { client, herald, meta, data, dialer, book, discovered })
+        Ok(Self { client, announcer, meta, data, dialer, book, discovered })
     }
 }
 
@@ -177,7 +177,7 @@ fn warn_of_shared_disks(config: &NodeConfig, files: &dyn Disk) {
 }
 
 /// That of a node without metadata.
-fn herald(host: &Host, identity: &Identity, dialer: &Dialer, addresses: Addresses) -> Herald {
+fn announcer(host: &Host, identity: &Identity, dialer: &Dialer, addresses: Addresses) -> Herald {
     let (host, dialer) = (host.clone(), dialer.clone());
     let Identity { cluster, incarnation, .. } = *identity;
     Herald::new(host, dialer, addresses, cluster, identity.node(), incarnation)

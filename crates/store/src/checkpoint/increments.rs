@@ -18,7 +18,7 @@ use crate::engine::progress::Chain;
 use crate::format::{
     CHECKPOINT_DIR, Class, ENTRY_BYTES, FORMAT, Kind, Superblock, get, get_u32, get_u64, put,
 };
-use crate::index::Snapshot;
+use crate::index::Frozen;
 use crate::index::manifest::Manifest;
 use crate::segment::dead_records::DeadRecords;
 use crate::segment::entry::Row;
@@ -100,7 +100,7 @@ pub(crate) struct Capture {
     pub(crate) sequence: u64,
     pub(crate) segments: BTreeMap<u64, Covered>,
     pub(crate) dead_records: DeadRecords,
-    pub(crate) index: Snapshot,
+    pub(crate) index: Frozen,
     pub(crate) totals: Manifest,
     pub(crate) first: Unsaved,
 }
@@ -147,7 +147,7 @@ impl Changes {
         &mut self,
         core: &Core,
         dead_records: &DeadRecords,
-        index: Snapshot,
+        index: Frozen,
     ) -> Capture {
         let (sequence, segments, dead_records) =
             (core.acked(), covered(core), dead_records.snapshot());

@@ -8,7 +8,7 @@ use crate::index::item::{Order, SortKey};
 use crate::index::manifest::Manifest;
 use crate::index::run::Run;
 use crate::index::table::Table;
-use crate::index::{Layers, Snapshot};
+use crate::index::{Frozen, Layers};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -23,19 +23,19 @@ impl Core {
     /// Blocks.
     pub(crate) fn flush_index(
         &self,
-        snapshot: &Snapshot,
+        frozen: &Frozen,
         totals: Manifest,
     ) -> Result<Flushed, StoreError> {
         let mut inputs = Layers::clone(&self.index.read().layers);
         let mut runs = std::mem::take(&mut inputs.runs);
-        let newest = inputs.frozen.iter().position(|buffer| Arc::ptr_eq(buffer, &snapshot.newest));
-        inputs.frozen.truncate(1 + newest.expect("snapshots are flushed in order"));
-        if snapshot.shards * Order::ALL.len() < inputs.frozen_items() {
+        let newest = inputs.frozen.iter().position(|buffer| Arc::ptr_eq(buffer, &frozen.newest));
+        inputs.frozen.truncate(1 + newest.expect("frozen buffers are flushed in order"));
+        if frozen.shards * Order::ALL.len() < inputs.frozen_items() {
             // The whole index is smaller than its changes. This lets a full disk shrink it without first adding a run.
             self.maintenance.lock().abandon(self);
             inputs.runs = std::mem::take(&mut runs);
         }
-        if !runs.is_empty() || snapshot.shards >= self.buffer_records() {
+        if !runs.is_empty() || frozen.shards >= self.buffer_records() {
             match self.write_run(&inputs, runs.is_empty()) {
                 // The rows may still fit in the space that is kept for a checkpoint.
                 Err(StoreError::Full) if runs.is_empty() => {}
@@ -46,7 +46,7 @@ impl Core {
             let all = Order::Key.range();
             let rows = inputs.items(all.start, Vec::new()).rows(all.end, usize::MAX);
             let table = Arc::new(Table::new(rows.map_err(|error| self.run_failed(&error))?));
-            assert_eq!(table.rows().len(), snapshot.shards, "the index counts its shards");
+            assert_eq!(table.rows().len(), frozen.shards, "the index counts its shards");
             (table.clone(), Flushed::Table(table))
         } else {
             (Arc::default(), Flushed::Runs(totals.with_runs(&runs)))

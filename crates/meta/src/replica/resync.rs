@@ -26,7 +26,7 @@
 //! - If two of three replicas are damaged, there is no quorum to remove them. They stay offline and
 //!   report that.
 
-use super::birth::Created;
+use super::creation::Created;
 use crate::codec::Origin;
 use crate::raft::Vote;
 use ashlar_host::Monotonic;

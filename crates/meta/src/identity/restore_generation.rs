@@ -57,7 +57,7 @@ impl Mismatch {
 }
 
 /// This node's restore generation.
-pub(crate) struct Life {
+pub(crate) struct RestoreGeneration {
     /// `None` on a node without metadata, which keeps the generation only in memory.
     wal: Option<Wal>,
     cluster: ClusterId,
@@ -67,7 +67,7 @@ pub(crate) struct Life {
     logged: Mutex<BTreeMap<&'static str, Monotonic>>,
 }
 
-impl Life {
+impl RestoreGeneration {
     /// Loads the generation from the WAL.
     pub(crate) fn load(wal: Wal, cluster: ClusterId) -> Self {
         let number = wal.notes().get(&KEY).map_or(0, |note| u128::from_le_bytes(*note));
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn each_kind_of_mismatch_is_logged_once_a_minute() {
-        let life = Life::of_others(CLUSTER);
+        let life = RestoreGeneration::of_others(CLUSTER);
         let at = |second| NOW + Duration::from_secs(second);
         let logged: Vec<_> =
             (0..150).filter(|&second| life.may_log("sender", at(second))).collect();
@@ -185,10 +185,10 @@ mod tests {
         assert!(life.may_log("address", at(150)));
     }
 
-    fn open(disk: &SimDisk) -> Life {
+    fn open(disk: &SimDisk) -> RestoreGeneration {
         let host = Host::real().with_disk(Arc::new(disk.boot()));
         let config = WalConfig { file_bytes: 1 << 20, ..WalConfig::new("/wal".into()) };
-        Life::load(Wal::open(&host, config).expect("opens"), CLUSTER)
+        RestoreGeneration::load(Wal::open(&host, config).expect("opens"), CLUSTER)
     }
 
     /// A voter that lost its disk starts in generation 0. Intact nodes must not be told to discard
@@ -225,7 +225,7 @@ mod tests {
     /// A node contacts all root voters at once, and each refuses its generation 0 message.
     #[tokio::test]
     async fn d2_one_restoration_of_which_two_peers_tell_is_not_taken_for_two() {
-        let life = Life::of_others(CLUSTER);
+        let life = RestoreGeneration::of_others(CLUSTER);
         assert!(life.told_of_other(2, CLUSTER, 5, NOW).await);
         assert!(life.told_of_other(3, CLUSTER, 5, NOW).await, "it may ask again");
         assert!(!life.told_of_other(4, CLUSTER, 6, NOW).await, "another one");

@@ -66,7 +66,7 @@ pub(crate) struct DiskSpace {
     allowance_bytes: AtomicU64,
     /// The last measured free space if it was below the reserve, otherwise `u64::MAX`.
     left_bytes: AtomicU64,
-    /// The number of `keeper` rounds to skip before the next early snapshot.
+    /// The number of `maintenance` rounds to skip before the next early snapshot.
     rounds_to_skip: AtomicU32,
     is_filling: AtomicBool,
     /// Whether at least three quarters of the reserve are free.
@@ -147,7 +147,7 @@ impl DiskSpace {
         }
     }
 
-    /// Whether an early snapshot must wait. Call once per `keeper` round.
+    /// Whether an early snapshot must wait. Call once per `maintenance` round.
     fn is_too_soon(&self, is_building: bool) -> bool {
         let looks = self.rounds_to_skip.load(Ordering::Relaxed);
         let left = if is_building { looks + APART_TIMES } else { looks.saturating_sub(1) };

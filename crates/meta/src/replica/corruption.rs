@@ -60,7 +60,7 @@ impl Progress {
 type Rebuilt = BTreeMap<RangeId, u64>;
 
 /// Tracks whether this node's key-value store is corrupt.
-pub(crate) struct Breakage {
+pub(crate) struct Corruption {
     host: Host,
     /// The store's directory.
     map: PathBuf,
@@ -70,7 +70,7 @@ pub(crate) struct Breakage {
     found: Shutdown,
 }
 
-impl Breakage {
+impl Corruption {
     pub(crate) fn new(host: &Host, map: PathBuf) -> Self {
         let noted = host.disk.read(&map.with_file_name(REBUILT)).ok();
         let rebuilt = noted.and_then(|bytes| read_rebuilt(&bytes)).unwrap_or_default();
@@ -85,8 +85,8 @@ impl Breakage {
 
     /// Wraps the store so that any access that finds corruption condemns it.
     pub(crate) fn watch(self: &Arc<Self>, map: Arc<dyn OrderedMap>) -> Arc<dyn OrderedMap> {
-        let breakage = self.clone();
-        ashlar_map::watched(map, move |why| breakage.note(why))
+        let corruption = self.clone();
+        ashlar_map::watched(map, move |why| corruption.note(why))
     }
 
     /// Why the node must be restarted, or `None` if no corruption was found.
@@ -243,17 +243,17 @@ mod tests {
     use std::path::Path;
 
     /// Starts a node and reads an unreadable row.
-    fn start_and_meet(host: &Host, error: MapError) -> Result<Arc<Breakage>, MetaError> {
-        let breakage = Arc::new(Breakage::new(host, PathBuf::from("/meta/map")));
-        breakage.check_disk()?;
+    fn start_and_meet(host: &Host, error: MapError) -> Result<Arc<Corruption>, MetaError> {
+        let corruption = Arc::new(Corruption::new(host, PathBuf::from("/meta/map")));
+        corruption.check_disk()?;
         let memory = Arc::new(MemMap::default());
-        let map = breakage.watch(memory.clone());
+        let map = corruption.watch(memory.clone());
         let mut writes = Writes::default();
         writes.put(b"row".to_vec(), Vec::new());
         map.write(writes).expect("written");
         memory.fail_at(b"row", error.clone());
         assert_eq!(map.view().get(b"row"), Err(error));
-        Ok(breakage)
+        Ok(corruption)
     }
 
     fn on(disk: &SimDisk) -> Host {
@@ -267,9 +267,9 @@ mod tests {
         host.disk.create_dir_all(map).expect("made");
         let broken = MapError::Broken("a checksum".to_owned());
         for times in 1..=TIMES_MAX {
-            let breakage = start_and_meet(&host, broken.clone()).expect("rebuilt");
-            breakage.until_found().await;
-            let why = breakage.why().expect("found");
+            let corruption = start_and_meet(&host, broken.clone()).expect("rebuilt");
+            corruption.until_found().await;
+            let why = corruption.why().expect("found");
             assert_eq!(why.contains("faulty"), times == TIMES_MAX, "{why}");
             disk.cut(CutStyle::DropAll);
             assert_eq!(ashlar_map::condemned(&disk, map).as_deref(), Some("a checksum"));
@@ -284,11 +284,11 @@ mod tests {
     async fn l1_a_map_that_has_broken_too_often_is_rebuilt_once_more_after_some_minutes() {
         let host = on(&SimDisk::new());
         host.disk.create_dir_all(Path::new("/meta/map")).expect("made");
-        let breakage = Breakage::new(&host, PathBuf::from("/meta/map"));
+        let corruption = Corruption::new(&host, PathBuf::from("/meta/map"));
         let is_rebuilt = |last_ms: u64| {
             let record = [&TIMES_MAX.to_le_bytes()[..], &last_ms.to_le_bytes()].concat();
-            host.disk.replace(&breakage.record(), &record).expect("noted");
-            breakage.check_disk().is_ok()
+            host.disk.replace(&corruption.record(), &record).expect("noted");
+            corruption.check_disk().is_ok()
         };
         let now_ms = host.clock.wall_ms();
         assert!(!is_rebuilt(now_ms), "at once");
@@ -304,12 +304,12 @@ mod tests {
     }
 
     /// Restarts a node with a condemned store after a power loss, which rebuilds the store.
-    fn rebuild(disk: &SimDisk) -> Breakage {
+    fn rebuild(disk: &SimDisk) -> Corruption {
         let map = Path::new("/meta/map");
         disk.cut(CutStyle::DropAll);
         assert!(ashlar_map::is_half_discarded(disk, map));
         ashlar_map::discard(disk, map).expect("thrown away");
-        Breakage::new(&on(disk), map.to_owned())
+        Corruption::new(&on(disk), map.to_owned())
     }
 
     /// The rows then come from the log itself, and the other ranges must stay available.
@@ -317,7 +317,7 @@ mod tests {
     async fn l1_rows_that_are_wrong_behind_a_rebuilt_map_as_well_do_not_end_the_node_again() {
         let (disk, map) = (SimDisk::new(), Path::new("/meta/map"));
         on(&disk).disk.create_dir_all(map).expect("made");
-        let first = Breakage::new(&on(&disk), map.to_owned());
+        let first = Corruption::new(&on(&disk), map.to_owned());
         assert!(first.doubt(ONE, so_far(None, 9), "a row"));
         assert!(first.doubt(ONE, so_far(None, 12), "it was found again before the node has ended"));
         assert!(first.doubt(OTHER, so_far(Some(3), 5), "another one"));
@@ -333,7 +333,7 @@ mod tests {
     async fn c1_wrong_rows_are_rebuilt_also_when_the_map_has_just_been_rebuilt_for_others() {
         let disk = SimDisk::new();
         on(&disk).disk.create_dir_all(Path::new("/meta/map")).expect("made");
-        let first = Breakage::new(&on(&disk), PathBuf::from("/meta/map"));
+        let first = Corruption::new(&on(&disk), PathBuf::from("/meta/map"));
         assert!(!first.wants_proof(ONE, so_far(None, 9)), "nothing was rebuilt");
         assert!(first.doubt(ONE, so_far(None, 9), "a row"));
         let second = rebuild(&disk);
@@ -352,7 +352,7 @@ mod tests {
         let disk = SimDisk::new();
         on(&disk).disk.create_dir_all(Path::new("/meta/map")).expect("made");
         disk.set_capacity(Some(FREE_BYTES_MIN / 2));
-        let mut node = Breakage::new(&on(&disk), PathBuf::from("/meta/map"));
+        let mut node = Corruption::new(&on(&disk), PathBuf::from("/meta/map"));
         for times in 0..=TIMES_MAX {
             assert!(node.check_disk().is_ok(), "{times}");
             let applied = 10 * u64::from(times);
@@ -368,7 +368,7 @@ mod tests {
     async fn l1_a_snapshot_that_is_wrong_is_no_reason_to_make_the_map_anew_from_it() {
         let disk = SimDisk::new();
         on(&disk).disk.create_dir_all(Path::new("/meta/map")).expect("made");
-        let first = Breakage::new(&on(&disk), PathBuf::from("/meta/map"));
+        let first = Corruption::new(&on(&disk), PathBuf::from("/meta/map"));
         assert!(first.doubt(ONE, so_far(None, 9), "a row"));
         let next = rebuild(&disk);
         let wrong = Progress { is_right: false, ..so_far(Some(10), 11) };
@@ -382,14 +382,14 @@ mod tests {
         let host = on(&disk);
         host.disk.create_dir_all(map).expect("made");
         let passing = MapError::Failed("too many open files".to_owned());
-        let breakage = start_and_meet(&host, passing).expect("starts");
-        assert!(breakage.why().is_none() && !ashlar_map::is_half_discarded(&disk, map));
+        let corruption = start_and_meet(&host, passing).expect("starts");
+        assert!(corruption.why().is_none() && !ashlar_map::is_half_discarded(&disk, map));
 
         disk.set_capacity(Some(FREE_BYTES_MIN / 2));
         for _ in 0..=TIMES_MAX {
             let broken = MapError::Broken("no more rows".to_owned());
-            let breakage = start_and_meet(&host, broken).expect("rebuilt each time");
-            assert!(breakage.why().is_some() && ashlar_map::is_half_discarded(&disk, map));
+            let corruption = start_and_meet(&host, broken).expect("rebuilt each time");
+            assert!(corruption.why().is_some() && ashlar_map::is_half_discarded(&disk, map));
         }
     }
 }

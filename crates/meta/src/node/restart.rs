@@ -5,18 +5,18 @@
 //! stored state, with exponential backoff. Other replicas lead in the meantime.
 //!
 //! Inconsistent rows may have been wrong only in memory, so such a replica is restarted once. If it
-//! fails again, it is resynced (`refill`). That state is not recorded on disk: if the same entry
+//! fails again, it is resynced (`replica::resync`). That state is not recorded on disk: if the same entry
 //! stops every replica, none can resync the others, and a fixed release must find them unchanged. A
-//! range with no other replica is rebuilt from its snapshot and log instead (`breakage`).
+//! range with no other replica is rebuilt from its snapshot and log instead (`corruption`).
 //!
 //! A failed WAL, a corrupt store and an unsupported apply version stop the whole node instead.
 
 use super::inner::Inner;
-use super::turnover::ENDING_POLL;
+use super::lifecycle::ENDING_POLL;
 use crate::group::Group;
 use crate::group::replicas::Waiting;
-use crate::replica::birth::Created;
-use crate::replica::breakage::Progress;
+use crate::replica::corruption::Progress;
+use crate::replica::creation::Created;
 use crate::replica::machine::State;
 use ashlar_host::{Monotonic, TaskKind};
 use ashlar_wal::Record;
@@ -69,8 +69,8 @@ impl Inner {
         tracing::error!(%range, why, failures, ?pause, "the range failed on this node and will restart after a delay");
         metrics::counter!("ashlar_raft_stops_total", "range" => range.0.to_string()).increment(1);
         let inner = self.clone();
-        let resting = Box::pin(async move { inner.rest(stopped, failures).await });
-        let _resting = self.host.tasks.spawn(TaskKind::Background("rest"), resting);
+        let restart = Box::pin(async move { inner.rest(stopped, failures).await });
+        let _restart = self.host.tasks.spawn(TaskKind::Background("rest"), restart);
     }
 
     /// Whether the node is stopping or has failed, so that no group should restart.
@@ -140,13 +140,13 @@ impl Inner {
             tracing::error!(%range, %error, "cannot rebuild the metadata store from this snapshot");
             return false;
         }
-        self.opening.breakage.doubt(range, Progress::of(state), &format!("{range}: {why}"))
+        self.opening.corruption.doubt(range, Progress::of(state), &format!("{range}: {why}"))
     }
 
     /// Whether a range needs a snapshot to confirm a rebuild. Until a correct one exists, it cannot
     /// cause another rebuild.
     pub(crate) fn wants_proof(&self, state: &State) -> bool {
-        self.opening.breakage.wants_proof(state.range, Progress::of(state))
+        self.opening.corruption.wants_proof(state.range, Progress::of(state))
     }
 }
 

@@ -1,6 +1,6 @@
 //! One interface to the catalog's two state machines, for the root and for data ranges.
 //!
-//! [`Ledger`] applies an encoded batch and returns each command's result with the rows to write;
+//! [`RangeState`] applies an encoded batch and returns each command's result with the rows to write;
 //! the caller writes them. [`Reader`] answers queries.
 
 use crate::config::Versions;
@@ -16,7 +16,7 @@ use parking_lot::RwLock;
 use std::sync::Arc;
 
 /// Which state machine a group has.
-pub(crate) enum Ledger {
+pub(crate) enum RangeState {
     /// The root range. Shared with readers, which it answers from memory.
     Root(Arc<RwLock<Root>>),
     /// A data range.
@@ -90,7 +90,7 @@ pub(crate) fn split(results: Results) -> Vec<CommandResult> {
     }
 }
 
-impl Ledger {
+impl RangeState {
     /// Loads the state machine from `view`. If it has no rows, creates one from `first` and also
     /// returns its initial rows.
     pub(crate) fn load(

@@ -5,7 +5,7 @@
 //! other tasks compact the store and measure free space.
 
 use super::inner::Inner;
-use super::{agreement, room};
+use super::{agreement, free_space};
 use crate::group::Group;
 use crate::group::replicas::show_leader;
 use crate::membership::members;
@@ -65,7 +65,8 @@ pub(crate) async fn run(node: Weak<Inner>) {
         if inner.has_ended() {
             return;
         }
-        let early = room::due_snapshot(&inner.room, &inner.replicas, inner.snapshot_log_bytes);
+        let early =
+            free_space::due_snapshot(&inner.room, &inner.replicas, inner.snapshot_log_bytes);
         inner.wake(early);
         let (mut groups, asleep) = (inner.awake_groups(), inner.roster.asleep_count());
         metrics::gauge!("ashlar_raft_sleeping_replicas")
@@ -161,7 +162,7 @@ async fn maintain(inner: &Arc<Inner>, group: &Arc<Group>, is_early: bool, log_by
     {
         group.allow_votes();
     }
-    group.note_full(room::is_full(&inner.room, &inner.sender, group));
+    group.note_full(free_space::is_full(&inner.room, &inner.sender, group));
     members::reconcile_members(&inner.sender, &inner.directory, group);
     group.forget_arriving();
     let size = group.state.newest().map(|file| file.length);

@@ -1,7 +1,7 @@
 //! Replica creation, and the WAL's `Created` record that describes a replica's initial state.
 //!
 //! A replica created without cause could vote again in a term whose vote it has forgotten. Only
-//! [`Birth::write`] writes `Created`, and each way to obtain a [`Birth`] requires evidence:
+//! [`Creation::write`] writes `Created`, and each way to obtain a [`Creation`] requires evidence:
 //!
 //! | Case | Evidence |
 //! |---|---|
@@ -15,7 +15,7 @@
 //! log proves that the range was never on this node ([`Created::is_witness_of`]).
 
 use super::machine::State;
-use super::refill::Removal;
+use super::resync::Removal;
 use crate::codec::{
     BadBytes, Origin, StoredCreated, created_bytes, log_id_bytes, read_created, vote_bytes,
 };
@@ -167,7 +167,7 @@ pub(crate) fn split_off_since(stored: Vec<Created>, began: &Created) -> Vec<Crea
 }
 
 /// Permission to create a replica on this node.
-pub(crate) struct Birth {
+pub(crate) struct Creation {
     created: Created,
     first: First,
 }
@@ -201,7 +201,7 @@ pub(crate) struct Restored {
 
 /// The context that a state machine needs to create child replicas.
 #[derive(Clone)]
-pub(crate) struct Births {
+pub(crate) struct Creations {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
     pub(crate) creation_queue: Arc<CreationQueue>,
@@ -210,7 +210,7 @@ pub(crate) struct Births {
 /// The queue of durably created child replicas that wait to be opened.
 #[derive(Default)]
 pub(crate) struct CreationQueue {
-    born: Mutex<Vec<Born>>,
+    new_replica: Mutex<Vec<NewReplica>>,
     told: Notify,
     /// Held from deciding whether to create a replica until that decision is durable.
     pub(crate) deciding: tokio::sync::Mutex<()>,
@@ -218,22 +218,22 @@ pub(crate) struct CreationQueue {
 
 impl CreationQueue {
     /// Queues a replica. Called during apply, so it never waits.
-    pub(crate) fn bring(&self, born: Born) {
-        self.born.lock().push(born);
+    pub(crate) fn bring(&self, new_replica: NewReplica) {
+        self.new_replica.lock().push(new_replica);
         self.told.notify_one();
     }
 
     /// Clears the queue. The next start finds the replicas in the WAL.
     pub(crate) fn forget(&self) {
-        self.born.lock().clear();
+        self.new_replica.lock().clear();
     }
 
     /// Waits until the queue is not empty, then drains it.
-    pub(crate) async fn take(&self) -> Vec<Born> {
+    pub(crate) async fn take(&self) -> Vec<NewReplica> {
         loop {
-            let born = std::mem::take(&mut *self.born.lock());
-            if !born.is_empty() {
-                return born;
+            let new_replica = std::mem::take(&mut *self.new_replica.lock());
+            if !new_replica.is_empty() {
+                return new_replica;
             }
             self.told.notified().await;
         }
@@ -241,15 +241,15 @@ impl CreationQueue {
 }
 
 /// A child replica created by an applied split, not yet opened.
-pub(crate) struct Born {
+pub(crate) struct NewReplica {
     pub(crate) created: Created,
     pub(crate) state: Arc<State>,
 }
 
-impl Birth {
+impl Creation {
     /// An empty replica that replaces one removed from the membership. It keeps the later of the
     /// leader's vote and its `own` previous vote, so that it never votes twice in a term (R7).
-    pub(crate) fn refilled(cluster: ClusterId, removal: Removal, own: Option<Vote>) -> Self {
+    pub(crate) fn resynced(cluster: ClusterId, removal: Removal, own: Option<Vote>) -> Self {
         let (descriptor, origin, told, confirmed) = removal.into_parts();
         let origin = origin.map(|origin| Origin { inherited: false, ..origin });
         let vote = own.filter(|own| own.leader_id.term > told.leader_id.term).unwrap_or(told);
@@ -259,11 +259,11 @@ impl Birth {
 
     /// A child replica that inherits its parent's state. It starts in the split's term; in an
     /// earlier one it could elect a leader whose term is below its own log's.
-    pub(crate) fn parted(births: &Births, parted: Parted) -> Self {
+    pub(crate) fn parted(creations: &Creations, parted: Parted) -> Self {
         let Parted { child, parent, split, membership } = parted;
         let origin = Origin { parent, split, membership, inherited: true };
-        let vote = Vote::new(split.leader_id.term, births.node.0);
-        let (cluster, origin) = (births.cluster, Some(origin));
+        let vote = Vote::new(split.leader_id.term, creations.node.0);
+        let (cluster, origin) = (creations.cluster, Some(origin));
         let created = Created { cluster, descriptor: child, origin, reinitialised_at: None };
         let is_anew = bug!("replay-begins-the-child-anew");
         Self { created, first: if is_anew { First::Anew(vote) } else { First::Vote(vote) } }
@@ -333,9 +333,9 @@ impl FoundingList {
     }
 
     /// For a node that has never bootstrapped: the replicas to create.
-    pub(crate) fn births(self) -> impl Iterator<Item = Birth> {
+    pub(crate) fn creations(self) -> impl Iterator<Item = Creation> {
         let Self { cluster, ranges, .. } = self;
-        ranges.into_iter().map(move |descriptor| Birth {
+        ranges.into_iter().map(move |descriptor| Creation {
             created: Created { cluster, descriptor, origin: None, reinitialised_at: None },
             first: First::Nothing,
         })
@@ -533,7 +533,7 @@ mod tests {
             FoundingList::lacking(&formation, NodeId(1), stored)
         };
         let founded = |ranges: u64| -> Vec<Created> {
-            list(ranges, &[]).births().map(|birth| birth.created).collect()
+            list(ranges, &[]).creations().map(|creation| creation.created).collect()
         };
         for (first, later) in [(8, 16), (8, 3), (1, 8)] {
             assert_eq!(list(later, &founded(first)).into_lost(), [], "{first}, then {later}");
@@ -558,8 +558,8 @@ mod tests {
     async fn a_replica_that_begins_anew_has_lost_its_entries_and_keeps_its_latest_vote() {
         let disk = SimDisk::new();
         let log = wal(&disk);
-        let born = Birth { created: began_in_parent(), first: First::Nothing };
-        let created = born.write(&log).await.expect("written");
+        let new_replica = Creation { created: began_in_parent(), first: First::Nothing };
+        let created = new_replica.write(&log).await.expect("written");
         assert_eq!(Created::stored(&log, RangeId(3)), Ok(Some(created)));
         assert_eq!(Created::stored(&log, RangeId(4)), Ok(None));
         let entry = ashlar_wal::Entry { index: 259, term: 7, payload: Bytes::new() };
@@ -567,7 +567,7 @@ mod tests {
         let (told, own) = (Vote::new_committed(8, 1), Vote::new(9, 5));
         let origin = began_in_parent().origin;
         let removal = || Removal::told(descriptor(), origin.clone(), told, 90);
-        let again = |own| Birth::refilled(ClusterId(0x4d), removal(), own);
+        let again = |own| Creation::resynced(ClusterId(0x4d), removal(), own);
         for (own, kept) in [(None, told), (Some(Vote::new(8, 5)), told), (Some(own), own)] {
             let begun = again(own).write(&log).await.expect("written");
             let split = begun.origin().map(|origin| (origin.split, origin.inherited));
@@ -604,6 +604,6 @@ mod tests {
             let product = text.split("#[cfg(test)]").next().unwrap_or_default();
             writers.extend(product.matches(word).map(|_| file.file_name().expect("a name")));
         }
-        assert_eq!(writers, ["birth.rs"]);
+        assert_eq!(writers, ["creation.rs"]);
     }
 }

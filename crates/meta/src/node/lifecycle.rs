@@ -12,16 +12,16 @@
 //! leader.
 
 use super::inner::Inner;
-use super::resting::pause_after;
+use super::restart::pause_after;
 use super::shutdown::shut;
 use crate::codec::Origin;
 use crate::error::MetaError;
 use crate::group::Group;
 use crate::group::replicas::Waiting;
 use crate::raft::LogId;
-use crate::replica::birth::{Born, Created, CreationQueue};
+use crate::replica::creation::{Created, CreationQueue, NewReplica};
 use crate::replica::machine::{State, read_applied};
-use crate::replica::refill::{Damaged, Reason, Removal, show_damaged};
+use crate::replica::resync::{Damaged, Reason, Removal, show_damaged};
 use ashlar_catalog::OrderedMap;
 use ashlar_host::{Monotonic, Shutdown, TaskKind};
 use ashlar_types::{Interval, RangeDescriptor, RangeId, RangeReplicas};
@@ -201,7 +201,7 @@ impl Inner {
     fn note_unfit(&self, range: RangeId, why: String) {
         match self.present_beginning(range) {
             Ok(Some((descriptor, origin))) => {
-                // A replica with inconsistent rows is not marked on disk (see `resting`).
+                // A replica with inconsistent rows is not marked on disk (see `restart`).
                 let is_lasting = self.opening.distrusted(range).is_some();
                 let lost = Damaged::lost(descriptor, why);
                 self.replicas.note_damaged(Damaged { origin, is_lasting, ..lost });
@@ -347,8 +347,8 @@ impl Inner {
             let range = created.range();
             let is_others = self.directory.names(range, self.node) == Some(false);
             // Skip a child whose split is still being applied.
-            let is_born = !self.may_open(created.origin()) && !self.is_waited_for(&created);
-            if !is_others || is_born || self.group(range).is_some() {
+            let is_created = !self.may_open(created.origin()) && !self.is_waited_for(&created);
+            if !is_others || is_created || self.group(range).is_some() {
                 continue;
             }
             self.replicas.cancel_waiting(range);
@@ -652,19 +652,19 @@ fn replicas_here(
 }
 
 /// Opens the child replicas created by applied splits.
-pub(super) async fn open_born(
+pub(super) async fn open_created(
     node: Weak<Inner>,
     creation_queue: Arc<CreationQueue>,
     stopping: Shutdown,
 ) {
     loop {
-        let born = tokio::select! {
+        let new_replica = tokio::select! {
             biased;
             () = stopping.requested() => return,
-            born = creation_queue.take() => born,
+            new_replica = creation_queue.take() => new_replica,
         };
         let Some(inner) = node.upgrade() else { return };
-        for Born { created, state } in born {
+        for NewReplica { created, state } in new_replica {
             inner.replicas.add_waiting(Waiting::new(created, state));
         }
         inner.open_due().await;
@@ -675,7 +675,7 @@ pub(super) async fn open_born(
 pub(super) mod tests {
     use super::*;
     use crate::raft::{StoredMembership, Vote, log_id};
-    use crate::replica::birth::Birth;
+    use crate::replica::creation::Creation;
     use crate::{Beginning, Formation, MetaConfig, MetaNode};
     use ashlar_catalog::Writes;
     use ashlar_host::{CutStyle, Host, MemoryNetwork, SimDisk};
@@ -778,8 +778,8 @@ pub(super) mod tests {
                 for third in second..3 {
                     let steps = [first, second, third];
                     // The child enters the WAL before its parent shrinks.
-                    let is_born = found(steps, [false; 3], [false, true, true], [9, 9, 5]);
-                    assert!(is_born, "{steps:?}");
+                    let is_created = found(steps, [false; 3], [false, true, true], [9, 9, 5]);
+                    assert!(is_created, "{steps:?}");
                     // The replica enters the WAL before it leaves the damaged list.
                     let begins = found(steps, [true, true, false], [false, true, true], [5; 3]);
                     assert!(begins, "{steps:?}");
@@ -995,8 +995,8 @@ pub(super) mod tests {
         let (split, membership) = (log_id(9, 1_000_000), StoredMembership::default());
         let origin = Origin { parent: RANGE, split, membership, inherited: false };
         let removal = Removal::told(was.clone(), Some(origin), Vote::new_committed(9, 2), 9);
-        let refilled = Birth::refilled(inner.cluster, removal, None);
-        refilled.write(&inner.wal).await.expect("written");
+        let resynced = Creation::resynced(inner.cluster, removal, None);
+        resynced.write(&inner.wal).await.expect("written");
         let range = RangeDescriptor { voters: Vec::new(), ..was };
         let ended = RangeReplicas { range, moving: None };
         inner.directory.note(&[ended], inner.host.clock.now());

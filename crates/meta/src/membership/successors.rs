@@ -22,9 +22,9 @@ pub(crate) const SLOW_STORE: &str = "ashlar-slow-store";
 /// A range accepts no commands from the transfer order until the election, and openraft cannot
 /// cancel the order. Candidates are therefore polled first, to exclude any that may have forgotten
 /// a vote, has wrong rows, or is stopping.
-pub(crate) struct Heirs(BTreeMap<u64, Option<bool>>);
+pub(crate) struct Successors(BTreeMap<u64, Option<bool>>);
 
-impl Heirs {
+impl Successors {
     /// Polls `voters`, which must not include this node.
     pub(crate) async fn ask(sender: &Sender, range: RangeId, voters: BTreeSet<u64>) -> Self {
         let asked = voters.into_iter().map(|voter| async move {
@@ -85,16 +85,17 @@ mod tests {
     #[test]
     fn l1_who_may_not_lead_is_not_told_to_and_who_does_not_comes_after_the_others() {
         let (refuses, lags, silent, may) = (1, 2, 3, 4);
-        let heirs = [(refuses, Some(false)), (lags, Some(true)), (silent, None), (may, Some(true))];
-        let heirs = Heirs(heirs.into());
+        let successors =
+            [(refuses, Some(false)), (lags, Some(true)), (silent, None), (may, Some(true))];
+        let successors = Successors(successors.into());
         let has = |voter: u64| Some(log_id(1, if voter == lags { 7 } else { 9 }));
         let mut told = Vec::new();
         for _ in 0..4 {
             let times = |voter: u64| u32::from(told.contains(&voter));
-            let next = heirs.choose(times, has);
+            let next = successors.choose(times, has);
             told.extend(next);
         }
         assert_eq!(told, [may, lags, silent, may]);
-        assert_eq!(Heirs([(refuses, Some(false))].into()).choose(|_| 0, has), None);
+        assert_eq!(Successors([(refuses, Some(false))].into()).choose(|_| 0, has), None);
     }
 }
