@@ -1,4 +1,5 @@
-//! Time: monotonic for deadlines, wall for what people and S3 read. No decision of correctness reads the wall clock.
+//! Monotonic time for deadlines, and wall time for display and S3. No correctness decision reads
+//! the wall clock.
 
 use futures::future::BoxFuture;
 use std::future::Future;
@@ -18,7 +19,7 @@ impl Add<Duration> for Monotonic {
 
 impl Sub for Monotonic {
     type Output = Duration;
-    /// Zero where `earlier` is in truth later.
+    /// Saturates at zero.
     fn sub(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
     }

@@ -1,8 +1,8 @@
-//! Files: synchronous, because those who use them are threads of their own (or simulated steps).
+//! File I/O. It is synchronous, because callers run on dedicated threads (or as simulated steps).
 //!
-//! What a caller may rely on: a write is on stable storage once [`File::sync_data`] has returned after it; a created,
-//! renamed or removed name once [`Disk::sync_dir`] has returned. Nothing else is promised, and `SimDisk` takes
-//! everything else away at a cut.
+//! A write is durable once a later [`File::sync_data`] has returned. A creation, rename or removal
+//! is durable once [`Disk::sync_dir`] has returned. Nothing else is guaranteed, and `SimDisk` can
+//! discard everything else at a power loss.
 
 use crate::descriptors::{OpenFile, open_file};
 use crate::platform;
@@ -21,16 +21,17 @@ pub enum OpenMode {
     ReadWrite,
     /// It must not exist; read and written.
     CreateNew,
-    /// As `ReadWrite`, past the page cache: buffers, offsets and lengths are multiples of 4 KiB.
+    /// Like `ReadWrite`, but bypasses the page cache. Buffers, offsets and lengths must be
+    /// multiples of 4 KiB.
     Direct,
 }
 
-/// Room on the file system of a path.
+/// The size and free space of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskUsage {
-    /// All of it.
+    /// The total size.
     pub total_bytes: u64,
-    /// What is free for us.
+    /// The space available to this process.
     pub free_bytes: u64,
 }
 
@@ -48,14 +49,15 @@ pub trait File: Send + Sync {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// Cuts or extends it, with zeroes.
+    /// Truncates the file, or extends it with zeroes.
     fn set_len(&self, length: u64) -> io::Result<()>;
     /// Reserves blocks, and extends it.
     fn allocate(&self, offset: u64, length: u64) -> io::Result<()>;
-    /// Gives blocks back; they read as zeroes.
+    /// Deallocates blocks, which then read as zeroes.
     fn punch_hole(&self, offset: u64, length: u64) -> io::Result<()>;
-    /// What is read from now on is what the disk has, and what is still to be written, of which the next sync tells. After
-    /// a failed sync the system may have bytes in memory that it takes for written: whoever begins anew must not see them.
+    /// Drops clean cached pages, so that reads return data that is on the disk or that the next
+    /// sync covers. After a failed sync the kernel may treat unwritten pages as clean, and recovery
+    /// must not read those.
     fn forget_cached(&self) -> io::Result<()>;
 
     /// Fills `buffer` from the page cache without waiting for data from the device. Returns `false` on a miss or an error, or if
@@ -112,15 +114,16 @@ pub trait Disk: Send + Sync {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file. Durable after [`Disk::sync_dir`].
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes a directory and all in it. Not durable by itself.
+    /// Removes a directory recursively. Not durable without a sync.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Waits until the names in a directory are on stable storage.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Whether something has this path.
     fn exists(&self, path: &Path) -> bool;
-    /// Room on the file system of `path`.
+    /// The size and free space of the file system of `path`.
     fn usage(&self, path: &Path) -> io::Result<DiskUsage>;
-    /// The number of the file system of `path`: where it is the same, room is shared. `None`: it is not known.
+    /// Identifies the file system of `path`. Paths with the same value share free space. `None`:
+    /// unknown.
     fn file_system(&self, _path: &Path) -> Option<u64> {
         None
     }
@@ -148,12 +151,12 @@ pub trait Disk: Send + Sync {
     fn has_too_many_open_files(&self) -> bool {
         false
     }
-    /// How much longer the calls since the last such question would have taken: of a real disk, no longer than they have.
+    /// The simulated latency of the calls since this was last called. Zero for a real disk.
     fn lag(&self) -> Duration {
         Duration::ZERO
     }
-    /// Takes an exclusive lock that dies with the process; held until the value is dropped. May block for two seconds: a
-    /// process that was killed a moment ago holds its locks until the kernel has taken it down.
+    /// Takes an exclusive lock until the value is dropped or the process exits. May block for two
+    /// seconds, because a killed process keeps its locks until the kernel has torn it down.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>>;
 }
 
@@ -181,7 +184,7 @@ impl dyn Disk {
         self.replace_with(path, bytes, |fresh| self.open(fresh, OpenMode::CreateNew))
     }
 
-    /// As `replace`, for what nobody but the owner may read.
+    /// Like `replace`, but only the owner may read the file.
     pub fn replace_private(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         self.replace_with(path, bytes, |fresh| self.create_private(fresh))
     }
@@ -198,7 +201,7 @@ impl dyn Disk {
         }
         let file = create(&fresh)?;
         if let Err(error) = file.write_at(bytes, 0).and_then(|()| file.sync_data()) {
-            // a half file keeps no room; one that cannot be removed is removed by the next replacement
+            // Frees the partial file's space. If this fails, the next replacement removes the file.
             drop(self.remove_file(&fresh));
             return Err(error);
         }
@@ -207,9 +210,9 @@ impl dyn Disk {
     }
 }
 
-/// So many slices one call of the system takes.
+/// The most slices in one system call.
 const SLICES_MAX: usize = 1024;
-/// Together the two seconds that [`Disk::lock`] waits.
+/// [`Disk::lock`] retries for two seconds in total.
 const LOCK_TRIES_MAX: u32 = 100;
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -349,7 +352,7 @@ impl RealFile {
         Ok(Box::new(Self { file, skips_atime: OnceLock::new(), _counted: OpenFile::count() }))
     }
 
-    /// Writes what one call takes, and how many bytes that were.
+    /// Writes the slices of one system call, and returns their length.
     fn write_group(&self, slices: &[IoSlice<'_>], offset: u64) -> io::Result<u64> {
         let expected: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
         let written = rustix::io::pwritev(&self.file, slices, offset)? as u64;

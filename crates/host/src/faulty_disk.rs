@@ -1,19 +1,19 @@
-//! A disk that fails as real ones do: around any other disk, for tests.
+//! A wrapper that injects faults into any disk, for tests.
 //!
-//! A [`Fault`] names what goes wrong, with which operations and how often. Faults are put in and taken out while the disk is
-//! in use. What a power cut does is [`SimDisk`](crate::SimDisk)'s; the two go together.
+//! A [`Fault`] selects a failure, the affected operations and a count. Faults can be added and
+//! cleared while the disk is in use. To simulate power loss too, wrap a
+//! [`SimDisk`](crate::SimDisk).
 //!
-//! | fault | what happens |
+//! | fault | effect |
 //! |---|---|
-//! | `Error` | the operation fails and has done nothing; after a failed sync the file fails for ever (in every handle) |
-//! | `Device` | the same, with what the system says where the device itself has failed |
-//! | `Short` | a write does its first half, then fails |
-//! | `Lost` | a write or sync says that it is done, and is not: what is read there later is stale |
-//! | `Misdirected` | a write goes to another place of the file |
-//! | `Hang` | the operation waits until [`FaultyDisk::heal`], or the disk is removed |
+//! | `Error` | the operation fails without effect; after a failed sync the file fails permanently, in every handle |
+//! | `Device` | the same, with the error of a failed device |
+//! | `Short` | a write stores its first half, then fails |
+//! | `Lost` | a write or sync reports success without effect, so later reads are stale |
+//! | `Misdirected` | a write goes to another offset of the file |
+//! | `Hang` | the operation blocks until [`FaultyDisk::heal`], or until the disk is removed |
 //!
-//! Removed and read-only disks are whole states, not faults of single operations: [`FaultyDisk::remove`],
-//! [`FaultyDisk::remount_read_only`].
+//! [`FaultyDisk::remove`] and [`FaultyDisk::remount_read_only`] affect the whole disk.
 
 use crate::disk::{Disk, DiskUsage, File, OpenMode};
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -22,7 +22,7 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What an operation does.
+/// A class of disk operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
     /// Reads bytes.
@@ -35,35 +35,35 @@ pub enum Operation {
     Name,
 }
 
-/// What goes wrong.
+/// A failure mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trouble {
     /// It fails with this kind and nothing is done.
     Error(io::ErrorKind),
-    /// The same as where the device has failed: EIO.
+    /// The operation fails with EIO.
     Device,
     /// A write does half of it, and fails.
     Short,
-    /// It says that it is done, and does nothing.
+    /// The operation reports success without effect.
     Lost,
-    /// A write goes so many bytes further.
+    /// A write's offset increases by this many bytes.
     Misdirected(u64),
     /// It waits until [`FaultyDisk::heal`].
     Hang,
 }
 
-/// Something that goes wrong.
+/// A rule that injects failures.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// With which operations.
+    /// The affected operations.
     pub operation: Operation,
-    /// Only with those whose path has this in it.
+    /// Only paths that contain this text are affected.
     pub path: String,
-    /// So many go well before.
+    /// The number of operations that succeed first.
     pub after: u64,
-    /// So many go wrong then; `None`: all.
+    /// The number that then fail; `None` for all.
     pub count: Option<u64>,
-    /// How.
+    /// The failure mode.
     pub trouble: Trouble,
 }
 
@@ -86,7 +86,7 @@ impl Fault {
     }
 }
 
-/// Another disk, with faults. A clone is the same one.
+/// A disk with injected faults. Clones share their state.
 #[derive(Clone)]
 pub struct FaultyDisk {
     disk: Arc<dyn Disk>,
@@ -125,12 +125,12 @@ impl std::fmt::Debug for FaultyDisk {
 }
 
 impl FaultyDisk {
-    /// Around another disk, still without a fault.
+    /// Wraps `disk`, initially without faults.
     pub fn new(disk: Arc<dyn Disk>) -> Self {
         Self { disk, faults: Arc::default() }
     }
 
-    /// From now on this goes wrong too.
+    /// Adds a fault.
     pub fn add(&self, fault: Fault) {
         self.faults.state().faults.push(fault);
     }
@@ -149,7 +149,7 @@ impl FaultyDisk {
         self.faults.state().is_read_only = true;
     }
 
-    /// Nothing goes wrong any more, and what hangs goes on. Files of which a sync failed stay so.
+    /// Clears all faults and resumes hung operations. Files with a failed sync stay failed.
     pub fn heal(&self) {
         let mut state = self.faults.state();
         state.faults.clear();
@@ -163,7 +163,7 @@ impl FaultyDisk {
         self.faults.state().done[operation as usize]
     }
 
-    /// How many operations went wrong as a fault said.
+    /// The number of injected failures.
     pub fn struck(&self) -> u64 {
         self.faults.state().struck
     }
@@ -188,7 +188,7 @@ impl Faults {
         self.state.lock()
     }
 
-    /// Says what becomes of an operation. Waits, where it is to hang.
+    /// Applies the faults to an operation. Blocks if it must hang.
     fn judge(&self, operation: Operation, path: &Path) -> io::Result<Verdict> {
         let mut state = self.state();
         state.done[operation as usize] += 1;

@@ -1,13 +1,13 @@
-//! A port that speaks HTTP: one accept loop for all ports of a node, with the limits of each.
+//! The HTTP accept loop that all ports of a node use, each with its own limits.
 //!
 //! ```text
-//! accept ─ a place ─ paced writes ─ greet (TLS, who is it) ─ HTTP until the peer ends it, is too slow, or the node stops
+//! accept ─ connection slot ─ paced writes ─ greet (TLS, authentication) ─ HTTP until the peer closes, is too slow, or the node stops
 //! ```
-//! A port says in [`HttpPort`] what it allows, and in its `greet` who speaks and what serves him. hyper is named here and
-//! in what is served. Its timers are the host's clock and its tasks the host's tasks.
+//! [`HttpPort`] sets the limits. The port's `greet` function identifies the peer and chooses its
+//! service. hyper runs on the host's clock and tasks.
 //!
-//! When the node stops, nothing more is accepted, open requests get [`HttpPort::drain`], and what is left is cut: when
-//! [`serve_http`] returns, no connection of the port is served any more.
+//! At shutdown the port stops accepting, gives open requests [`HttpPort::drain`], and closes the
+//! remaining connections before [`serve_http`] returns.
 
 use crate::pace::{Pace, PaceLimits, PacedWrites, TooSlow};
 use crate::places::{Place, Places};
@@ -31,28 +31,30 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 type Cause = Box<dyn Error + Send + Sync>;
 
-/// How long the port rests when accepting has failed.
+/// The pause after a failed accept.
 const REST: Duration = Duration::from_millis(10);
 
 /// Header lines per request on a port without HTTP/2. Each entry of S3 user metadata is a line, and
 /// hyper's default is 100. The internal port keeps that default, which needs no allocation.
 const HEADERS_MAX: usize = 1024;
 
-/// What a port allows.
+/// The limits of a port.
 #[derive(Debug, Clone, Copy)]
 pub struct HttpPort {
     /// What it is called in logs and metrics.
     pub name: &'static str,
-    /// Connections that are served at once. Where one more comes, somebody goes who has no request under way; or one whose answer
-    /// says so ([`Place::ends_with_answer`]), where the port does; or it waits. A low limit on open files lowers this number.
+    /// The most concurrent connections; a low limit on open files reduces it. At the limit, a new
+    /// connection evicts one without an active request, or one that closes after its response if
+    /// the port uses [`Place::ends_with_answer`]. Otherwise it waits.
     pub connections_max: u32,
     /// How long `greet` may take.
     pub handshake: Duration,
-    /// How long an HTTP/1.1 head may take, and how long a connection may be idle between requests: both are one.
+    /// The timeout for an HTTP/1.1 request head, which is also the idle timeout between requests.
     pub head: Duration,
-    /// The buffer of a connection: no head is longer, and no more of an answer is held for a slow reader.
+    /// The buffer size of a connection. It bounds request heads, and the response data held for a
+    /// slow reader.
     pub buffer_bytes: usize,
-    /// How slowly answers may be taken.
+    /// The minimum pace at which peers must read responses.
     pub writes: Option<PaceLimits>,
     /// How long open requests get when the node stops.
     pub drain: Duration,
@@ -81,12 +83,12 @@ pub struct Greeted<I, S> {
     pub stream: I,
     /// What answers its requests.
     pub service: S,
-    /// How long the whole connection may last; for a stranger.
+    /// The maximum lifetime of the connection, for unauthenticated peers.
     pub life: Option<Duration>,
 }
 
-/// Serves until shutdown is requested; then lets open requests finish for a moment. What waits in `greet` or in its stream for a
-/// peer without a request does so by [`Place::wait`].
+/// Serves until shutdown is requested, then briefly drains open requests. `greet` and its stream
+/// use [`Place::wait`] to wait for a peer that has no active request.
 pub async fn serve_http<G, I, S, B>(
     host: Host,
     listener: Box<dyn Listener>,
@@ -134,7 +136,7 @@ fn count_cut(port: &'static str, reason: &'static str) {
     metrics::counter!("ashlar_port_cut_total", "port" => port, "reason" => reason).increment(1);
 }
 
-/// Counts a peer that was too slow in sending (`"body"`) or taking (`"answer"`) what it had asked to send or take.
+/// Counts a peer that sent a request (`"body"`) or read a response (`"answer"`) too slowly.
 pub fn count_too_slow(port: &'static str, what: &'static str, why: TooSlow) {
     let reason = match (what, why) {
         ("body", TooSlow::Stalled) => "stalled body",
@@ -145,7 +147,7 @@ pub fn count_too_slow(port: &'static str, what: &'static str, why: TooSlow) {
     count_cut(port, reason);
 }
 
-/// The next connection, and its place. `None`: the node stops.
+/// The next connection and its slot; `None` at shutdown.
 async fn next(
     host: &Host,
     listener: &dyn Listener,
@@ -153,7 +155,7 @@ async fn next(
     port: &HttpPort,
 ) -> Option<(Place, Box<dyn Connection>)> {
     loop {
-        // nobody has to make room before somebody has come
+        // Accept first, so that no connection is evicted before a new one has arrived.
         let next = async {
             let (stream, peer) = listener.accept().await?;
             io::Result::Ok((places.take().await.with_peer(peer), stream))
@@ -235,7 +237,7 @@ async fn connection<I, S, B>(
     }
 }
 
-/// Counts a peer that was not waited for any longer.
+/// Counts a peer that timed out or was evicted.
 fn count_late(port: &HttpPort, place: &Place, reason: &'static str) {
     count_cut(port.name, if place.is_needed() { "crowded" } else { reason });
 }
@@ -312,7 +314,8 @@ fn builder(host: &Host, port: &HttpPort, place: &Place) -> auto::Builder<HostExe
     builder
         .http2()
         .timer(timer)
-        // hyper takes it from the real clock, and HPACK makes its length depend on that: a simulated run would too
+        // hyper reads the real clock for this header, and its HPACK length varies, which would make
+        // simulations nondeterministic.
         .auto_date_header(false)
         .initial_stream_window_size(http2.stream_window_bytes)
         .initial_connection_window_size(http2.connection_window_bytes)
@@ -336,8 +339,8 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for HostExecutor {
     }
 }
 
-/// The host's clock for hyper, whose moments are those of the standard library. hyper sleeps while it waits for a head: from when
-/// all of the answer before is written, until all of the head is here.
+/// Adapts the host's clock to hyper, which uses standard `Instant`s. hyper's timer runs from the
+/// end of one response until the next request head is complete.
 #[derive(Clone)]
 struct HostTimer {
     place: Place,
@@ -367,7 +370,7 @@ impl Timer for HostTimer {
     }
 }
 
-/// hyper asks for what may be shared; nobody locks.
+/// hyper requires `Sync`. The mutex is never locked.
 struct HostSleep(Mutex<BoxFuture<'static, ()>>);
 
 impl Future for HostSleep {

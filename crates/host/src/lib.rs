@@ -1,9 +1,9 @@
-//! Everything that a simulation must own: clock, randomness, disk, network, tasks.
+//! Everything that a simulation must control: clock, randomness, disk, network and tasks.
 //!
-//! A node is started with one [`Host`] and asks nothing of the machine but through it. Production builds the real
-//! one ([`Host::real`]); tests and simulations put in disks that forget un-synced writes, clocks that jump and networks
-//! that cut. This crate is the only one of the product in which `std::time`, `std::fs`, sockets and `tokio::spawn` may
-//! be named; the lint fence (`.clippy.toml`) keeps it so.
+//! A node accesses the machine only through its [`Host`]. Production uses [`Host::real`]; tests and
+//! simulations substitute disks that lose unsynced writes, clocks that jump and networks that
+//! partition. No other crate of the product may use `std::time`, `std::fs`, sockets or
+//! `tokio::spawn`; `.clippy.toml` enforces this.
 
 mod accepted;
 mod backoff;
@@ -92,8 +92,8 @@ impl Host {
         self
     }
 
-    /// Waits as long as what was asked of the disk would have taken. Who calls the disk and then answers for it awaits
-    /// this in between; with a real disk it is over at once.
+    /// Waits for the simulated latency of recent disk calls. Await it between a disk call and the
+    /// reply that depends on it. With a real disk it returns at once.
     pub async fn disk_time(&self) {
         let lag = self.disk.lag();
         if !lag.is_zero() {
@@ -108,7 +108,7 @@ impl Host {
         self
     }
 
-    /// The same machine, stopped by itself: each node of a process has its own.
+    /// The same machine with a separate shutdown signal, for each node of a process.
     #[must_use]
     pub fn with_own_shutdown(mut self) -> Self {
         self.shutdown = Shutdown::default();

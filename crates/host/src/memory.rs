@@ -10,8 +10,8 @@ pub fn memory_limit() -> Option<u64> {
     lowest_limit(&read("/proc/meminfo".into())?, limits)
 }
 
-/// Where the limits lie for the memory of a process of which `/proc/self/cgroup` says this: that of its group, and those of all that
-/// this is in. Older systems have groups for memory alone.
+/// The memory limit files of the process's control group and its ancestors, given the text of
+/// `/proc/self/cgroup`. cgroup v1 has a separate hierarchy for memory.
 fn limit_files(groups: &str) -> Vec<PathBuf> {
     let files = |line: &str| {
         let (kinds, own) = line.split_once(':')?.1.split_once(":/")?;
@@ -49,7 +49,7 @@ mod tests {
         assert_eq!(["max\n", "4096\n", "9999\n"].map(lowest), [8192, 4096, 8192].map(Some));
     }
 
-    /// S5: in a container of an older system they had a part of the whole machine.
+    /// S5: a container under cgroup v1 must use its own limit, not the machine's memory.
     #[test]
     fn s5_limits_of_memory_are_found_also_where_it_has_control_groups_of_its_own() {
         let newer = ["/sys/fs/cgroup/a/memory.max", "/sys/fs/cgroup/memory.max"];

@@ -1,7 +1,7 @@
-//! A network in memory, for tests: under tokio's paused time nothing of it waits for the machine.
+//! An in-memory network for tests, which works under tokio's paused time.
 //!
-//! Addresses are any text; who asks for port 0 is given a port, as elsewhere. What is written and not yet read is at most
-//! `buffer_bytes` a direction, so that a reader who stops holds the writer up as soon as a test wants it.
+//! An address is any text, and port 0 allocates a port. Each direction buffers at most
+//! `buffer_bytes`, so that a test can control when a stalled reader blocks the writer.
 
 use crate::network::{Connection, Listener, Network};
 use async_trait::async_trait;
@@ -66,7 +66,7 @@ impl Listener for MemoryListener {
     async fn accept(&self) -> io::Result<(Box<dyn Connection>, SocketAddr)> {
         match self.accepted.lock().await.recv().await {
             Some(stream) => Ok((Box::new(stream), self.at)),
-            // the network is gone, and with it everybody who could connect
+            // The network was dropped, so no connection can arrive.
             None => std::future::pending().await,
         }
     }

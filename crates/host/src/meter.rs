@@ -1,29 +1,30 @@
-//! How fast something has gone lately.
+//! Measures recent throughput.
 
 use crate::Monotonic;
 use std::time::Duration;
 
-/// What is counted together: shorter is restless, longer is late.
+/// The averaging window. A shorter one is noisy, and a longer one lags.
 const SPAN: Duration = Duration::from_secs(10);
 
-/// Counts bytes, and says how many came in a second of the last ten.
+/// Estimates bytes per second over the last ten seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Meter {
     /// The number of the span that is counted.
     span: u128,
     bytes: u64,
-    /// Those of the span before.
+    /// The bytes in the previous span.
     before: u64,
 }
 
 impl Meter {
-    /// So many more came.
+    /// Records `bytes`.
     pub fn add(&mut self, now: Monotonic, bytes: u64) {
         self.turn(now);
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
-    /// Bytes in a second. The span before counts for the part of this one that is still to come.
+    /// Bytes per second. The previous span is weighted by the fraction of the current one that
+    /// remains.
     pub fn rate(&mut self, now: Monotonic) -> u64 {
         self.turn(now);
         let to_come = SPAN.as_millis() - now.0.as_millis() % SPAN.as_millis();

@@ -1,12 +1,13 @@
-//! How slow a peer may be: a deadline on silence, and a least rate in the time that it is waited for.
+//! Limits for slow peers: a stall timeout and a minimum rate.
 //!
-//! The clock of a [`Pace`] runs only while this side waits for the peer, never while the peer waits for this side: a slow
-//! disk makes no client slow. The rate is judged over pieces of waiting time, each `grace` long, so that a quick
-//! beginning buys no endless trickle afterwards.
+//! A [`Pace`] counts only the time spent waiting for the peer, so a slow local disk is not blamed
+//! on the client. The rate is checked in windows of `grace`, so a fast start does not permit an
+//! endless trickle.
 //!
-//! A TCP receiver reports its progress in large steps: one that reads 1 KiB/s appears silent for minutes. Bytes written to it
-//! therefore earn *credit*, the time needed to read them at the minimum rate. A peer with credit is cut only if it is silent and
-//! another client needs its connection slot.
+//! A TCP receiver reports its progress in large steps: one that reads 1 KiB/s appears silent for
+//! minutes. Bytes written to it therefore earn *credit*, the time needed to read them at the
+//! minimum rate. A peer with credit is disconnected only if it is silent and another client needs
+//! its connection slot.
 
 use crate::{Clock, Connection, Monotonic, Place};
 use futures::future::BoxFuture;
@@ -17,19 +18,19 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// What is asked of a peer.
+/// The limits that a peer must meet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PaceLimits {
     /// How long it may move no byte.
     pub stall: Duration,
-    /// How much waiting is judged at a time: its rate is not looked at before.
+    /// The window of waiting time over which the rate is checked.
     pub grace: Duration,
-    /// Bytes that it must move in a second of waiting for it.
+    /// The minimum bytes per second of waiting time.
     pub rate_min: u64,
 }
 
 impl Default for PaceLimits {
-    /// A modem of the last century passes.
+    /// Lenient enough for a dial-up modem.
     fn default() -> Self {
         Self { stall: Duration::from_secs(30), grace: Duration::from_secs(60), rate_min: 1024 }
     }
@@ -38,10 +39,10 @@ impl Default for PaceLimits {
 /// Why a peer is not waited for any longer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TooSlow {
-    /// It moved nothing.
+    /// The peer transferred nothing.
     #[error("the peer has stalled")]
     Stalled,
-    /// It moved something, and too little.
+    /// The peer was below the minimum rate.
     #[error("the peer is below the minimum transfer rate")]
     BelowRate,
 }
@@ -51,10 +52,10 @@ pub struct Pace {
     limits: PaceLimits,
     clock: Arc<dyn Clock>,
     waiting_since: Option<Monotonic>,
-    /// Of the piece of time that is being judged.
+    /// The waiting time in the current window.
     waited: Duration,
     moved: u64,
-    /// May have been set for an earlier wait: it is asked for its meaning when it rings. So a wait costs no timer.
+    /// Reused across waits to avoid a timer for each. The deadline is checked again when it fires.
     alarm: Option<BoxFuture<'static, ()>>,
     credit: Option<Credit>,
 }
@@ -68,7 +69,7 @@ struct Credit {
 }
 
 impl Pace {
-    /// Begins.
+    /// Starts measuring.
     pub fn new(clock: Arc<dyn Clock>, limits: PaceLimits) -> Self {
         let (waited, moved) = (Duration::ZERO, 0);
         Self { limits, clock, waiting_since: None, waited, moved, alarm: None, credit: None }
@@ -111,7 +112,7 @@ impl Pace {
         if is_due || is_covered { Ok(()) } else { Err(TooSlow::BelowRate) }
     }
 
-    /// The peer is waited for: ready when that has lasted too long.
+    /// Waits for the peer. Ready once the wait exceeds a limit.
     pub fn poll_wait(&mut self, cx: &mut Context<'_>) -> Poll<TooSlow> {
         let now = self.clock.now();
         let until = *self.waiting_since.get_or_insert(now) + self.limits.stall;
@@ -134,12 +135,12 @@ impl std::fmt::Debug for Pace {
     }
 }
 
-/// A connection whose peer must go on taking what is written to it (S5): what it does not take is held in memory here,
-/// with all that waits behind it.
+/// A connection whose peer must keep reading (S5), because unread data and the work queued after it
+/// hold memory here.
 pub(crate) struct PacedWrites<F> {
     pub(crate) stream: Box<dyn Connection>,
     pub(crate) pace: Pace,
-    /// Told why, once the peer was too slow.
+    /// Called with the reason when the peer is too slow.
     pub(crate) cut: F,
 }
 
@@ -228,7 +229,7 @@ mod tests {
         Pace::new(Arc::new(RealClock::default()), LIMITS)
     }
 
-    /// Waits for the peer, but no longer than `span`: what the peer then moves, it moves.
+    /// Waits for the peer for at most `span`.
     async fn wait(pace: &mut Pace, span: Duration) -> Option<TooSlow> {
         let waiting = std::future::poll_fn(|cx| pace.poll_wait(cx));
         tokio::time::timeout(span, waiting).await.ok()

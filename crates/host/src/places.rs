@@ -1,11 +1,12 @@
-//! The places of a port: each connection that it serves has one.
+//! The connection slots ("places") of a port.
 //!
-//! Where all are taken and somebody else comes, the port stops waiting for a peer who has no request under way: who does not
-//! end his handshake, says nothing, or still sends what nobody reads. He goes who has been waited for the longest. So one
-//! address that opens all the connections there are keeps nobody out (S5). Who has just come is heard for a moment: else
-//! newcomers would drive each other out before they can say what they want. Nor is he cut who was answered a moment ago: his
-//! next request may be on its way. Where there are only such peers, one after another is told with his answer that it is his
-//! last one here ([`Place::ends_with_answer`]).
+//! When all slots are taken, a new connection evicts the peer that has waited longest without an
+//! active request: one that is in its handshake, idle, or sending an unread body. One address
+//! therefore cannot lock others out by opening every connection (S5).
+//!
+//! New peers get a grace period, or they would evict each other before sending a request. So do
+//! peers that were just answered, whose next request may be in flight. If only such peers remain,
+//! connections close one at a time after their next response ([`Place::ends_with_answer`]).
 
 use crate::{Clock, Monotonic, Shutdown};
 use futures::future::BoxFuture;
@@ -17,11 +18,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// How long everybody is heard: time for a handshake and a head from far away.
+/// The grace period of a new connection: enough for a handshake and a request head from far away.
 const HEARD: Duration = Duration::from_secs(1);
-/// Whoever goes on asking has sent his next request by then.
+/// An active client sends its next request within this time.
 const SILENT: Duration = Duration::from_millis(100);
-/// How soon another one is asked to go: the first may have begun a request just then.
+/// The delay before another eviction, since the first peer may just have begun a request.
 const NEXT: Duration = Duration::from_millis(10);
 /// Enough descriptors for the shard connections of one request.
 const CLOSED_AT_ONCE: usize = 16;
@@ -34,23 +35,23 @@ pub(crate) struct Places {
     waits: Arc<Mutex<Waits>>,
 }
 
-/// Whom a port waits for; by number, so the one that it has waited for the longest comes first.
+/// The peers without an active request, longest waiting first.
 #[derive(Default)]
 struct Waits {
     begun: u64,
     peers: BTreeMap<u64, Peer>,
-    /// Nobody can be told to go: he goes who is answered next.
+    /// No peer can be evicted, so the next connection to get a response closes.
     ends_answered: bool,
 }
 
-/// When a peer came, since when he is waited for, and how he is told to go.
+/// A waiting peer's arrival time, the start of its wait, and its eviction signal.
 struct Peer {
     came: Monotonic,
     since: Monotonic,
     needed: Shutdown,
 }
 
-/// A connection's place at its port. It is free again when the last clone is gone.
+/// A connection slot. It is freed when the last clone is dropped.
 #[derive(Clone)]
 pub struct Place {
     _permit: Arc<OwnedSemaphorePermit>,
@@ -67,7 +68,7 @@ impl Places {
         Self { free, count, clock, waits: Arc::default() }
     }
 
-    /// A place for somebody who has come.
+    /// Takes a slot for a new connection, evicting another if necessary.
     pub(crate) async fn take(&self) -> Place {
         loop {
             if let Ok(permit) = Arc::clone(&self.free).try_acquire_owned() {
@@ -108,7 +109,7 @@ impl Places {
         }
     }
 
-    /// Tells somebody to go. `false`: there is nobody who can be told.
+    /// Evicts one peer. Returns `false` if none is eligible.
     fn make_room(&self) -> bool {
         let longest = lock(&self.waits).take_longest(self.clock.now());
         if let Some(peer) = &longest {
@@ -137,9 +138,10 @@ impl Place {
         Self { peer: Some(peer), ..self }
     }
 
-    /// Waits for a peer who has no request under way: for so long, or until somebody else needs the place.
+    /// Waits for a peer without an active request, until `span` has passed or the slot is needed.
     pub fn wait(&self, span: Duration) -> BoxFuture<'static, ()> {
-        // of this wait only: who has begun a request when he is told to go stays, and another one is told
+        // The signal covers only this wait. A peer that has begun a request stays, and another is
+        // evicted.
         let told = Shutdown::default();
         let (waiting, time) = (Waiting::begin(self, told.clone()), self.clock.sleep(span));
         let is_needed = Arc::clone(&self.is_needed);
@@ -153,20 +155,20 @@ impl Place {
         })
     }
 
-    /// Whether the connection is to end with the answer that is about to be given: somebody else needs a place, and nobody can
-    /// be told to go in another way. Asked once an answer.
+    /// Whether to close the connection after the upcoming response, because a slot is needed and no
+    /// peer can be evicted. Call it once per response.
     pub fn ends_with_answer(&self) -> bool {
         let is_heard = self.clock.now() - self.came >= HEARD;
         is_heard && std::mem::take(&mut lock(&self.waits).ends_answered)
     }
 
-    /// Whether a wait has ended because somebody else needs it.
+    /// Whether a wait ended by eviction.
     pub(crate) fn is_needed(&self) -> bool {
         self.is_needed.load(Ordering::Relaxed)
     }
 }
 
-/// Keeps a peer among those who are waited for.
+/// Keeps a peer registered as waiting until dropped.
 struct Waiting {
     waits: Arc<Mutex<Waits>>,
     number: u64,

@@ -23,9 +23,9 @@ pub trait Random: Send + Sync {
         u128::from_le_bytes(bytes)
     }
 
-    /// Whether to take a turn that is always allowed and hardly ever needed, such as asking again although an answer came.
-    /// Never in production; a simulation takes some for a while, so that what follows from them is seen too. Each turn has a
-    /// name of its own, by which it counts what it has taken.
+    /// Whether to take a valid but rarely needed code path, such as resending a request that was
+    /// answered. Always false in production. Simulations enable such paths for coverage, and count
+    /// them by name.
     fn rarely(&self, _turn: &'static str) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! Whether a node is ready, and if not, why not: named conditions, each owned by whoever knows it.
+//! A node's readiness, as named conditions that their owning components set.
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,14 +15,14 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// Says of one condition that it holds, or why it does not.
+    /// Sets whether a condition holds, and the reason if it does not.
     pub fn set(&self, condition: &'static str, holds: bool, reason: &str) {
         let reason = (!holds).then(|| reason.to_owned());
         self.conditions.lock().insert(condition, reason);
     }
 
-    /// Says whether clients may be sent here although a condition does not hold. Where it holds on no node, a balancer that went by it would
-    /// send nobody anywhere.
+    /// Sets whether an unmet condition is tolerated for serving clients. If it failed on every
+    /// node, a load balancer would otherwise have no backend.
     pub fn bear(&self, condition: &'static str, is_borne: bool) {
         let mut borne = self.borne.lock();
         if is_borne {
@@ -32,7 +32,7 @@ impl Readiness {
         }
     }
 
-    /// Whether clients may be sent here: each condition holds, or is borne.
+    /// Whether clients may be sent here: every condition holds or is tolerated.
     pub fn serves(&self) -> bool {
         let conditions = self.conditions.lock();
         let borne = self.borne.lock();
@@ -41,7 +41,7 @@ impl Readiness {
         !conditions.is_empty() && conditions.iter().all(may)
     }
 
-    /// Says something that people should look at, although the node serves; `None`: no more.
+    /// Sets a warning that does not affect readiness; `None` clears it.
     pub fn remark(&self, subject: &'static str, text: Option<String>) {
         let mut remarks = self.remarks.lock();
         match text {
@@ -50,7 +50,7 @@ impl Readiness {
         };
     }
 
-    /// What people should look at.
+    /// The current warnings.
     pub fn remarks(&self) -> Vec<String> {
         let remarks = self.remarks.lock();
         remarks.iter().map(|(subject, text)| format!("{subject}: {text}")).collect()

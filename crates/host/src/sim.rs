@@ -1,12 +1,12 @@
-//! Machines that exist in one thread, on virtual time: what a simulation starts its nodes on.
+//! Simulated machines that run in one thread, on virtual time.
 //!
-//! A [`SimHost`] is a machine with a disk and an address on a [`Fabric`]. Each [`SimHost::boot`] of it is a [`Life`]: the
-//! tasks, the connections and the sight of the disk that one run of a process has, and that end together when it is
-//! killed or its power is cut. Everything waits on tokio's paused clock, which jumps to the next timer as soon as
-//! nobody can run: a quiet minute costs nothing. Everything that is drawn comes from one seed, so that the same seed
-//! is the same run, on a current-thread runtime with `start_paused` and `rng_seed`, one run a process.
+//! A [`SimHost`] has a disk and an address on a [`Fabric`]. Each [`SimHost::boot`] starts a process
+//! run, a [`Life`], whose tasks, connections and disk handles end together at a kill or power loss.
+//! All waits use tokio's paused clock, which jumps to the next timer when no task can run. All
+//! randomness comes from one seed, so runs are reproducible, given a current-thread runtime with
+//! `start_paused` and `rng_seed`, and one run per process.
 //!
-//! It leaves out: processor time (work takes no virtual time but for its disk and network), and memory.
+//! CPU time and memory are not modelled: only disk and network operations take virtual time.
 
 mod clock;
 mod conduct;
@@ -54,7 +54,7 @@ impl std::fmt::Debug for SimHost {
 }
 
 impl SimHost {
-    /// A machine with an empty disk. What it draws comes from `seed`.
+    /// A machine with an empty disk, and randomness from `seed`.
     pub fn new(fabric: &Fabric, address: IpAddr, seed: u64) -> Self {
         Self {
             address,
@@ -74,7 +74,7 @@ impl SimHost {
         self.address
     }
 
-    /// Its disk, whoever lives.
+    /// Its disk, which persists across boots.
     pub fn disk(&self) -> &SimDisk {
         &self.disk
     }
@@ -84,17 +84,17 @@ impl SimHost {
         &self.conduct
     }
 
-    /// The disk as the last boot sees it, with what goes wrong there: the next one begins without that.
+    /// The fault injector of the latest boot. The next boot starts without faults.
     pub fn faulty(&self) -> Option<FaultyDisk> {
         self.faulty.lock().clone()
     }
 
-    /// How wrong its wall clock is.
+    /// The offset of its wall clock.
     pub fn skew(&self) -> &WallSkew {
         &self.skew
     }
 
-    /// How likely its processes take rare turns.
+    /// The probability of rare code paths in its processes.
     pub fn odds(&self) -> &Odds {
         &self.odds
     }
@@ -128,7 +128,8 @@ impl SimHost {
         life.end().await;
     }
 
-    /// The power is cut: of what was not synced `style` decides, and its peers hear nothing more.
+    /// Simulates a power loss. `style` decides which unsynced writes survive, and peers are not
+    /// notified.
     pub async fn cut_power(&self, life: &Life, style: CutStyle) {
         self.disk.cut(style);
         self.fabric.vanish(self.address, Absence::Dark);

@@ -1,12 +1,12 @@
-//! A file system in memory that forgets what was not synced.
+//! An in-memory file system that loses unsynced changes.
 //!
-//! Each file is what is durable, and the writes since; each directory has the names that are durable, and those now.
-//! [`SimDisk::cut`] is the power cut: it drops, keeps or tears the un-synced writes, and names likewise; whatever old
-//! handles still try fails, and so does all that goes through a [`SimDisk::boot`] of before.
+//! Each file has durable content and pending writes; each directory has durable and current names.
+//! [`SimDisk::cut`] simulates a power loss: it drops, keeps or tears pending writes and names. Open
+//! files and earlier [`SimDisk::boot`] handles fail afterwards.
 //!
-//! It is stricter than any real file system where those differ: a synced file whose name was not synced is gone after
-//! a cut. Directories themselves are durable when made. Reordering is covered by the torn style: each write, and each
-//! name, has its own fate. All fates of a moment, one by one, are given by [`Moment`].
+//! It is at least as strict as real file systems: a synced file whose name was not synced can
+//! vanish. Directories are durable on creation. The torn style covers reordering, because each
+//! write and name survives independently. [`Moment`] enumerates all crash states.
 
 mod image;
 mod moment;
@@ -26,12 +26,12 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What a disk writes whole or not at all.
+/// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
-/// What a file system gives and takes back.
+/// The unit of allocation.
 const PAGE_BYTES: usize = 4096;
 
-/// What a cut does to what was not synced.
+/// The effect of a power loss on unsynced changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CutStyle {
     /// All of it is gone.
@@ -49,13 +49,13 @@ pub enum CutStyle {
 #[derive(Clone)]
 pub struct SimDisk {
     inner: Arc<Mutex<Inner>>,
-    /// Only of this life; `None`: of every one.
+    /// The boot for which this handle is valid; `None` for all.
     life: Option<u64>,
 }
 
 #[derive(Default)]
 struct Inner {
-    /// Counts the cuts.
+    /// Counts power losses.
     life: u64,
     next_file: u64,
     contents: BTreeMap<u64, Content>,
@@ -71,7 +71,7 @@ struct Inner {
     steps_until_cut: Option<(u64, CutStyle)>,
     /// The file that was changed last.
     changed: Option<u64>,
-    /// How it was before each step, where somebody wants to know.
+    /// The state before each step, if recording is on.
     moments: Option<Vec<Moment>>,
 }
 
@@ -83,7 +83,7 @@ struct Content {
     pending: Vec<Change>,
     /// A sync failed: it takes no more writes.
     failed: bool,
-    /// What the system has in memory is taken for what the disk has, and is not.
+    /// The cached content differs from the disk, although it counts as clean.
     only_cached: bool,
 }
 
@@ -134,8 +134,8 @@ impl SimDisk {
         Self { inner: Arc::new(Mutex::new(inner)), life: None }
     }
 
-    /// The same disk as one life of a node sees it: after the next cut everything through this handle fails, so that a
-    /// thread left over from before the cut changes nothing.
+    /// A handle for one process run. It fails after the next power loss, so that a leftover thread
+    /// cannot change anything.
     #[must_use]
     pub fn boot(&self) -> Self {
         let life = self.state().life;
@@ -147,7 +147,8 @@ impl SimDisk {
         self.state().cut(style);
     }
 
-    /// The power is cut instead of the change or sync after the next `good` ones: so a test meets every moment.
+    /// Loses power in place of the change or sync that follows the next `good` ones, so that a test
+    /// can reach every crash point.
     pub fn cut_after(&self, good: u64, style: CutStyle) {
         self.state().steps_until_cut = Some((good, style));
     }
@@ -157,8 +158,8 @@ impl SimDisk {
         self.state().syncs_until_failure = Some(good);
     }
 
-    /// As when a process begins anew after a failed sync and the power stays on: all files take writes again, and what was
-    /// not synced is read like everything else, but no sync will ever write it.
+    /// Simulates a process restart after a failed sync, without a power loss. All files accept
+    /// writes again. Unsynced data stays readable, but no sync will write it.
     pub fn forget_failed_syncs(&self) {
         for content in self.state().contents.values_mut().filter(|content| content.failed) {
             content.pending.clear();
@@ -197,7 +198,8 @@ impl SimDisk {
         Ok(())
     }
 
-    /// The same to a byte that the system has in memory, too: until it forgets that, or the power goes, it is read as it was.
+    /// Corrupts only the durable copy of a byte. Reads return the cached value until the cache is
+    /// dropped or power is lost.
     pub fn flip_behind_cache(&self, path: &Path, offset: u64) -> io::Result<()> {
         let mut inner = self.state();
         let content = inner.content(path)?;
@@ -247,7 +249,8 @@ impl Inner {
         self.settle(&mut Dice::new(style));
     }
 
-    /// What was not synced meets its fate: contents first, so that what they are asked does not depend on the names.
+    /// Decides which unsynced changes survive. Contents come first, so that their draws do not
+    /// depend on the names.
     fn settle(&mut self, fate: &mut dyn Fate) {
         self.forget_nameless();
         for content in self.contents.values_mut() {
@@ -263,7 +266,7 @@ impl Inner {
         self.contents.retain(|id, _| named.contains(id));
     }
 
-    /// Counts something that a cut may come before.
+    /// Counts a possible crash point.
     fn step(&mut self) -> io::Result<()> {
         if self.moments.is_some() {
             let now = Moment::of(self);
@@ -289,7 +292,7 @@ impl Inner {
         sizes.map(|content| content.now.used_bytes()).sum()
     }
 
-    /// How much files may still grow. Where there is no bound, nothing is counted: each write asks.
+    /// The free space. Every write calls this, so usage is not computed for an unbounded disk.
     fn room_bytes(&self) -> u64 {
         self.capacity_bytes.map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used_bytes()))
     }
@@ -385,7 +388,7 @@ impl Content {
             let length = self.now.bytes.length();
             self.now.clone_from(&self.durable);
             self.pending.iter().for_each(|change| self.now.apply(change));
-            // how long a file is the system keeps apart from its pages
+            // The kernel tracks a file's length separately from its pages.
             if self.now.bytes.length() < length {
                 self.now.apply(&Change::Length(length));
             }
@@ -401,7 +404,7 @@ trait Fate {
     fn splits(&mut self) -> bool;
 }
 
-/// The fate that a style throws.
+/// The pseudo-random decisions of a `CutStyle`.
 struct Dice {
     style: CutStyle,
     random: SeededRandom,

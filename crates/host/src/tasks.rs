@@ -1,13 +1,13 @@
-//! Tasks and workers, each of a named kind, and the signal that stops them.
+//! Named tasks and workers, and the signal that stops them.
 //!
 //! | kind | on cancel | on panic |
 //! |---|---|---|
-//! | `Request` | dropped at its next await | the caller sees a cut connection |
+//! | `Request` | dropped at its next await | the caller sees a closed connection |
 //! | `Background` | watches [`Shutdown`] and returns | logged, counted; its owner's handle reports it |
 //! | worker | its queue closes | the process ends: it owned a disk or a log |
 //!
-//! A worker is one who blocks: it waits for its queue by an await, and calls the disk without one. In production it has
-//! a thread of its own, so that nobody else waits with it; a simulation runs it as one task among the others.
+//! A worker awaits its queue and makes blocking disk calls. In production it has a dedicated
+//! thread, so that it blocks nothing else. A simulation runs it as an ordinary task.
 
 use futures::future::BoxFuture;
 use std::future::Future;
@@ -68,13 +68,13 @@ impl TaskHandle {
 pub trait Tasks: Send + Sync {
     /// Starts a task.
     fn spawn(&self, kind: TaskKind, task: BoxFuture<'static, ()>) -> TaskHandle;
-    /// Starts a worker, for as long as the node lives. Its awaits must not be those of a runtime (timers, sockets), but
-    /// for [`crate::Host::disk_time`], which waits in simulations only.
+    /// Starts a worker for the lifetime of the node. It must not await runtime resources (timers,
+    /// sockets), except [`crate::Host::disk_time`], which waits only in simulations.
     fn worker(&self, name: &str, work: BoxFuture<'static, ()>);
     /// Starts work that blocks for a moment.
     fn blocking(&self, work: Box<dyn FnOnce() + Send>);
-    /// Starts work that waits for a disk: for ever, if that never answers. In production no other work has these threads, so that
-    /// none waits for that disk too. Who starts it bounds how much of it there is.
+    /// Starts work that blocks on a disk, possibly forever. In production it has a separate thread
+    /// pool, so that a hung disk blocks no other work. The caller must bound the number of jobs.
     fn at_disk(&self, work: Box<dyn FnOnce() + Send>) {
         self.blocking(work);
     }
@@ -126,7 +126,7 @@ fn telling<T: Send + 'static>(
     let job = Box::new(move || {
         let outcome = catch_unwind(AssertUnwindSafe(work));
         let disk_time = crate::Life::current().and_then(|life| life.disk_time());
-        // the receiver is gone only where the caller was dropped, who then wants nothing
+        // The send fails only if the caller was dropped.
         drop(done.send((outcome, disk_time)));
     });
     let result = async move {
@@ -139,8 +139,8 @@ fn telling<T: Send + 'static>(
     (job, result)
 }
 
-/// The threads of [`Tasks::at_disk`]: as many as that needs, and those that have nothing to do end. Nothing else of this runtime is
-/// used. It is never dropped: that would wait for a disk that does not answer.
+/// The thread pool of [`Tasks::at_disk`], which grows on demand and ends idle threads. The runtime
+/// serves no other purpose. It is never dropped, because that would wait for a hung disk.
 static AT_DISKS: LazyLock<Runtime> = LazyLock::new(|| {
     Builder::new_current_thread()
         .thread_name("at a disk")
@@ -199,8 +199,8 @@ impl Tasks for RealTasks {
     }
 }
 
-/// As [`RealTasks`], but workers and blocking work are tasks among the others: where thousands of small disks are opened
-/// one after another, threads take longer than what they do.
+/// Like [`RealTasks`], but runs workers and blocking work as ordinary tasks. When thousands of
+/// small disks are opened in turn, threads would cost more than the work.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalTasks;
 

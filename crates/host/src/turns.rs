@@ -1,12 +1,12 @@
-//! Bytes that go to several places, to each of them no faster than at a rate: whoever brings some waits until those before have
-//! had their time.
+//! A rate limiter for each destination: a transfer waits until the earlier ones have used their
+//! time.
 
 use crate::Monotonic;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// When each place is through with what was booked for it.
+/// The time at which each destination's reservations end.
 #[derive(Debug)]
 pub struct Turns<P>(Mutex<BTreeMap<P, Monotonic>>);
 
@@ -17,8 +17,8 @@ impl<P> Default for Turns<P> {
 }
 
 impl<P: Ord> Turns<P> {
-    /// When these bytes may go to a place that takes so many in a second; 0: at once. Time in which nothing was booked is not
-    /// saved up.
+    /// Reserves `bytes` and returns when they may be sent. A rate of 0 is unlimited. Idle time
+    /// earns no credit.
     pub fn book(&self, place: P, bytes: u64, bytes_per_second: u64, now: Monotonic) -> Monotonic {
         if bytes_per_second == 0 {
             return now;
@@ -30,7 +30,8 @@ impl<P: Ord> Turns<P> {
         from
     }
 
-    /// So many of the bytes that were booked at this rate do not go there: whoever books next need not wait for them.
+    /// Cancels the reservation of `bytes` made at this rate, so that later transfers need not wait
+    /// for them.
     pub fn give_back(&self, place: &P, bytes: u64, bytes_per_second: u64) {
         let mut through = self.0.lock();
         if let Some(through) = through.get_mut(place) {
@@ -39,7 +40,7 @@ impl<P: Ord> Turns<P> {
     }
 }
 
-/// How long so many bytes take; no time where there is no rate.
+/// The transfer time of `bytes`; zero if the rate is unlimited.
 fn time_of(bytes: u64, bytes_per_second: u64) -> Duration {
     let nanos = (u128::from(bytes) * 1_000_000_000).checked_div(u128::from(bytes_per_second));
     Duration::from_nanos(u64::try_from(nanos.unwrap_or(0)).unwrap_or(u64::MAX))

@@ -53,8 +53,9 @@ const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// Idle HTTP/1.1 connections that are kept for one address, for each lane.
 const IDLE_MAX: usize = 64;
-/// And for so long. A peer that has lost its power says nothing, and once it is back the first request over each connection of
-/// before is lost. Hardly any machine is back sooner.
+/// How long idle connections are pooled. A peer that loses power closes nothing, so after its
+/// restart the first request on each old connection would be lost. Few machines restart faster than
+/// this.
 const IDLE_FOR: Duration = Duration::from_secs(5);
 
 /// What a channel carries: each class has a connection of its own, so that bulk never delays a heartbeat.
@@ -64,7 +65,7 @@ pub enum Class {
     Heartbeats,
     /// Raft of all groups.
     Raft,
-    /// Snapshots of all groups: what a slow disk has not written yet holds up no entries.
+    /// Raft snapshots of all groups, so that a slow receiving disk does not delay log entries.
     Snapshots,
     /// Commands and reads.
     Metadata,
@@ -290,8 +291,9 @@ impl Dialer {
         }))
     }
 
-    /// Sends one HTTP/1.1 request over a pooled connection. If its peer has just closed that, and nothing was sent yet, another
-    /// one takes the request: a body that is still being made cannot be sent twice.
+    /// Sends one HTTP/1.1 request over a pooled connection. It retries on another connection only
+    /// if the peer closed the first before anything was sent, because a streamed body cannot be
+    /// replayed.
     pub async fn http1(
         &self,
         address: &str,
@@ -327,7 +329,7 @@ impl Dialer {
         let now = self.0.host.clock.now();
         let mut known = peer.idle.lock();
         known.retain(|idle| !idle.sender.is_closed() && now - idle.since < IDLE_FOR);
-        // one whose answer is still being read is not ready: it stays until it is
+        // A connection whose response is still being read stays in the pool until it is ready.
         let ready = known.iter().rposition(|idle| idle.sender.is_ready())?;
         Some(known.swap_remove(ready).sender)
     }
@@ -355,7 +357,7 @@ impl Dialer {
                 tracing::debug!(%error, "a shard connection ended");
             }
         });
-        // the pump lives as long as its connection; whoever waits on the sender sees it end
+        // The task ends with its connection, and the sender then reports the closure.
         let _pump = self.0.host.tasks.spawn(TaskKind::Background("shard connection"), pump);
         Ok(sender)
     }
@@ -382,7 +384,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    /// Seconds, as a test says.
+    /// A clock that the test sets, in seconds.
     #[derive(Default)]
     struct HandClock(AtomicU64);
 
@@ -444,7 +446,7 @@ mod tests {
         assert_eq!(connections.len(), 3);
     }
 
-    /// As nodes do with one that was idle for long. Nobody has looked at it here since.
+    /// Nodes close idle connections, and the dialer may not have noticed yet.
     #[tokio::test]
     async fn a_request_takes_another_connection_if_its_own_has_just_been_closed() {
         let host = Host::real().with_network(Arc::new(MemoryNetwork::new(1 << 16)));
@@ -460,7 +462,7 @@ mod tests {
         assert_eq!(second.expect("it is answered").status(), 200);
     }
 
-    /// It has said nothing, and would not know the connection if it were back.
+    /// The peer sends no reset, and does not know the connection after its restart.
     #[tokio::test]
     async fn d1_no_request_is_lost_over_a_connection_whose_peer_has_lost_its_power_since() {
         let clock = Arc::new(HandClock::default());

@@ -1,7 +1,8 @@
-//! What nodes say to each other, and how: the messages, mutual TLS, one port, one dialer.
+//! Communication between nodes: messages, mutual TLS, the internal port and the dialer.
 //!
-//! gRPC (tonic) carries everything but shard bytes, which are HTTP/1.1 bodies on the same port: measured at a third of
-//! the CPU. This crate is the door between roles: no role uses another one.
+//! gRPC (tonic) carries everything except shard bytes. Those are HTTP/1.1 bodies on the same port,
+//! measured at a third of the CPU cost. Roles communicate only through this crate, and do not
+//! depend on each other.
 
 mod admission;
 pub mod busy_disks;

@@ -1,8 +1,9 @@
-//! Who may speak on the internal port: mutual TLS under the cluster's own authority.
+//! Authentication on the internal port: mutual TLS under the cluster's own certificate authority.
 //!
-//! The authority signs one certificate a node; its subject alternative names are [`INTERNAL_NAME`], by which a node
-//! recognises a peer, and `node-<id>.ashlar.internal`, by which logs name it. A joining node has no certificate yet: it
-//! knows the authority by the fingerprint in its token ([`JoinToken`]) and may only join or renew a certificate.
+//! The authority signs one certificate per node. Its subject alternative names are
+//! [`INTERNAL_NAME`], by which a node recognises a peer, and `node-<id>.ashlar.internal`, which
+//! identifies the node. A joining node has no certificate yet. It verifies the authority by the
+//! fingerprint in its [`JoinToken`], and may only join or renew a certificate.
 
 pub(crate) mod lifetime;
 pub(crate) mod peer_key;
@@ -33,7 +34,7 @@ pub enum SecurityError {
     /// A certificate or key could not be made or read.
     #[error("certificate: {0}")]
     Certificate(#[from] rcgen::Error),
-    /// PEM that is none.
+    /// Invalid PEM.
     #[error("PEM: {0}")]
     Pem(#[from] rustls_pki_types::pem::Error),
     /// TLS refused the material.
@@ -83,7 +84,7 @@ impl fmt::Debug for Authority {
 }
 
 impl Authority {
-    /// A new one.
+    /// Generates a new authority.
     pub fn create() -> Result<Self, SecurityError> {
         Self::with_key(&KeyPair::generate()?)
     }
@@ -97,7 +98,7 @@ impl Authority {
         Self::load(certificate_pem, KeyPem(key.serialize_pem()))
     }
 
-    /// One that was stored.
+    /// Loads a stored authority.
     pub fn load(certificate_pem: String, key: KeyPem) -> Result<Self, SecurityError> {
         let issuer = Issuer::from_ca_cert_pem(&certificate_pem, KeyPair::from_pem(key.reveal())?)?;
         Ok(Self { certificate_pem, key, issuer })
@@ -124,14 +125,14 @@ impl Authority {
         })
     }
 
-    /// A certificate for the key of a signing request; the names it asks for are not believed.
+    /// Issues a certificate for the key of a signing request, ignoring the requested names.
     pub fn sign(&self, request_pem: &str, node: &str) -> Result<String, SecurityError> {
         let mut request = CertificateSigningRequestParams::from_pem(request_pem)?;
         request.params = node_params(node)?;
         Ok(request.signed_by(&self.issuer)?.pem())
     }
 
-    /// What a join token names it by.
+    /// The fingerprint that join tokens carry.
     pub fn fingerprint(&self) -> Result<[u8; 32], SecurityError> {
         fingerprint(&self.certificate_pem)
     }
@@ -148,7 +149,7 @@ fn node_params(node: &str) -> Result<CertificateParams, SecurityError> {
     Ok(params)
 }
 
-/// A key of its own and the request to have it signed: what a joining node begins with.
+/// Generates a joining node's key and certificate signing request.
 pub fn signing_request() -> Result<(KeyPem, String), SecurityError> {
     let key = KeyPair::generate()?;
     let request =
@@ -156,7 +157,7 @@ pub fn signing_request() -> Result<(KeyPem, String), SecurityError> {
     Ok((KeyPem(key.serialize_pem()), request.pem()?))
 }
 
-/// What a node proves itself with.
+/// A node's TLS credentials.
 #[derive(Debug, Clone)]
 pub struct Credentials {
     /// The certificate of the issuing authority, followed by any others that the node trusts.
@@ -224,7 +225,8 @@ impl Security {
         }
     }
 
-    /// What a joining node dials with: no certificate of its own, the authority known by its fingerprint.
+    /// The TLS configuration of a joining node. It has no client certificate, and pins the
+    /// authority by fingerprint.
     pub fn joining(fingerprint: [u8; 32]) -> Result<Arc<ClientConfig>, SecurityError> {
         let verifier = Arc::new(FingerprintVerifier { fingerprint, provider: provider() });
         let config = ClientConfig::builder_with_provider(provider())
@@ -303,7 +305,7 @@ pub struct JoinToken {
 }
 
 impl JoinToken {
-    /// What the root knows it by.
+    /// The hash that the root stores.
     pub fn hash(&self) -> [u8; 32] {
         Sha256::digest(self.secret).into()
     }

@@ -23,12 +23,12 @@ use tower::ServiceExt;
 
 const PORT: HttpPort = HttpPort {
     name: "internal",
-    // every gateway and node of a large cluster, with pools for shard bytes
+    // Enough for every gateway and node of a large cluster, with their shard connection pools.
     connections_max: 16 * 1024,
     handshake: Duration::from_secs(5),
     head: Duration::from_secs(30),
     buffer_bytes: 400 * 1024,
-    // a member that reads slowly has a slow client itself, which its own port watches
+    // A member reads slowly only because its own client does, and its own port limits that.
     writes: None,
     drain: Duration::from_secs(3),
     http2: Some(Http2 {
@@ -38,11 +38,12 @@ const PORT: HttpPort = HttpPort {
         streams_max: 4096,
     }),
 };
-/// The path that a caller without a certificate may use: a one-time token stands for it.
+/// Open to callers without a certificate, which authenticate with a one-time token.
 const JOIN_PATH: &str = "/ashlar.v1.Membership/Join";
 /// Also open to callers without a certificate, because theirs may have expired.
 pub const RENEW_PATH: &str = "/certificates/renew";
-/// How long a connection without a certificate may last: it holds a place that a member may need.
+/// The lifetime of a connection without a certificate, which occupies a slot that a member may
+/// need.
 const STRANGER_LIFE: Duration = Duration::from_secs(30);
 
 /// Serves `router` to members until shutdown is requested; then lets open requests finish for a moment.
@@ -150,7 +151,7 @@ impl Port {
         match (self.peers.as_ref().filter(|_| is_peer), &self.members) {
             (Some((Security::Mutual { server, .. }, router)), _)
             | (None, Members::Served(Security::Mutual { server, .. }, router)) => {
-                // A wrong secret is not the sign of another cluster that a wrong certificate is.
+                // Unlike a wrong certificate, a wrong secret does not indicate another cluster.
                 let describe = |error| {
                     if is_peer {
                         io::Error::other(format!("a peer failed to authenticate: {error}"))

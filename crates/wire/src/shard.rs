@@ -1,18 +1,19 @@
-//! How shard requests are written on the wire, for both ends: paths, queries, headers, and the words of refusals.
+//! The wire format of shard requests: paths, queries, headers and error codes.
 //!
 //! ```text
 //! PUT    /shard/v1/{disk}/{extent}/{slot}?pg=7&pg_epoch=3&profile=4+2&bucket=42&length=1048576     the body is the shard
 //! GET    /shard/v1/{disk}/{extent}/{slot}                                              with or without Range: bytes=a-b
 //! ```
-//! A body comes with `Content-Length` equal to `length`, or in chunks. The sender may put the CRC-32C of the whole body
-//! into [`CRC_HEADER`], in the head or (in chunks) in the trailer: then it is checked before the shard is committed. A
-//! body in chunks whose trailer has the CRC may be shorter than `length`: so ends an extent that is sealed early. The
-//! answer to a PUT always carries the CRC of what was received under the same name, and a sender counts the shard only
-//! if that is what it sent. The query is not percent-encoded: all of it is plain.
+//! A body has a `Content-Length` equal to `length`, or is chunked. If the sender puts the body's
+//! CRC-32C into [`CRC_HEADER`], as a header or trailer, it is checked before the shard is
+//! committed. A chunked body with that trailer may be shorter than `length`, which seals an extent
+//! early. The response to a PUT always carries the CRC of the received bytes in the same header,
+//! and the sender counts the shard only if it matches. The query is not percent-encoded.
 //!
-//! A PUT whose body is still to come has `Expect: 100-continue`, and its sender does not wait for the answer. A node says
-//! `100 Continue` when it first reads the body, and must have judged the head by then: the sender takes the shard for
-//! accepted, and forgets the beginning of the extent. One that is refused by its head is never answered so.
+//! A streaming PUT has `Expect: 100-continue`, but its sender does not wait. The node sends `100
+//! Continue` when it first reads the body, and must have validated the head by then: the sender
+//! treats the shard as accepted and discards the start of the extent. A request with an invalid
+//! head never gets `100 Continue`.
 
 use ashlar_types::{BucketId, DiskId, Epoch, ExtentId, PgId, Profile, Slot};
 use http::{HeaderValue, StatusCode};
@@ -29,13 +30,14 @@ pub const CRC_HEADER: &str = "x-ashlar-crc";
 pub const ERROR_HEADER: &str = "x-ashlar-error";
 /// The length of the whole shard, on the answer to a GET.
 pub const LENGTH_HEADER: &str = "x-ashlar-length";
-/// On a GET for which no client waits; its value means nothing. A node of an earlier release takes it for a client's.
+/// Marks a GET for which no client waits; the value is ignored. Earlier releases treat it as a
+/// client's request.
 pub const BACKGROUND_HEADER: &str = "x-ashlar-background";
 /// On a GET for whole blocks, with any value: the caller can verify them. On the response: the CRC-32C of each block, as
 /// [`format_block_crcs`] writes them, and the body is unverified. A response without it is verified.
 pub const BLOCK_CRCS_HEADER: &str = "x-ashlar-block-crcs";
 
-/// Text that is not what its name says.
+/// A part of a shard request that cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} of a shard request is missing or malformed")]
 pub struct BadShardRequest {
@@ -79,7 +81,7 @@ impl FromStr for ShardPath {
     }
 }
 
-/// What a PUT says of its shard, in the query.
+/// The shard's metadata in the query of a PUT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShardFacts {
     /// The placement group of the extent.
@@ -154,7 +156,7 @@ pub fn parse_block_crcs(value: &HeaderValue) -> Result<Vec<u32>, BadShardRequest
     crcs.ok_or(BadShardRequest { what: BLOCK_CRCS_HEADER })
 }
 
-/// Why a shard request was refused: what [`ERROR_HEADER`] says, for machines; the body says it for people.
+/// The error code in [`ERROR_HEADER`]. The response body has a message for people.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ShardRefusal {
     /// The request cannot be read.
@@ -167,13 +169,13 @@ pub enum ShardRefusal {
     StaleEpoch,
     /// Another content is stored under this extent and slot.
     Conflict,
-    /// The body is not what its CRC or its length says: nothing was stored.
+    /// The body does not match its CRC or length. Nothing was stored.
     BadBody,
     /// The wanted bytes are damaged: read another shard.
     Corrupt,
     /// The range lies outside the shard.
     BadRange,
-    /// The disk has no room left for shards.
+    /// The disk has no free space for shards.
     Full,
     /// The disk takes no writes since one has failed, or is being closed.
     NotWritable,

@@ -21,7 +21,7 @@ impl WallSkew {
     }
 }
 
-/// The clock of one life.
+/// The clock of one process run.
 pub(super) struct SimClock {
     origin: Instant,
     skew: WallSkew,
@@ -33,7 +33,7 @@ impl SimClock {
     }
 }
 
-/// Virtual milliseconds since the first question of this thread: of all nodes of a simulation.
+/// Virtual milliseconds since the first call on this thread. All nodes of a simulation share them.
 fn virtual_ms() -> i64 {
     thread_local! {
         static BEGIN: Instant = Instant::now();

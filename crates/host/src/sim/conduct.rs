@@ -38,7 +38,7 @@ pub struct DiskConduct(Arc<Mutex<State>>);
 struct State {
     pace: DiskPace,
     owed: Duration,
-    /// What was owed, and has been waited for or still is.
+    /// The latency that callers have already been charged.
     told: Duration,
     lies_about: Option<&'static str>,
     lies: u64,
@@ -46,7 +46,7 @@ struct State {
 }
 
 impl DiskConduct {
-    /// From now on it takes so long.
+    /// Sets the latency and throughput.
     pub fn set_pace(&self, pace: DiskPace) {
         self.state().pace = pace;
     }
@@ -62,12 +62,13 @@ impl DiskConduct {
         self.state().lies_about = directory;
     }
 
-    /// How long all calls together have taken. One that has begun on a slow disk ends late, however fast that is by then.
+    /// The total latency of all calls. A call keeps its latency even if the pace changes before it
+    /// ends.
     pub fn taken(&self) -> Duration {
         self.state().told
     }
 
-    /// How many lies were told.
+    /// The number of skipped syncs.
     pub fn lies(&self) -> u64 {
         self.state().lies
     }
@@ -192,7 +193,7 @@ impl File for ConductedFile {
 
     fn sync_data(&self) -> io::Result<()> {
         if self.conduct.is_lie(&self.path) {
-            // even a liar needs power to answer
+            // A skipped sync must still fail after a power loss.
             return self.inner.len().map(drop);
         }
         self.inner.sync_data()

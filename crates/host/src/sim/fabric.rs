@@ -1,8 +1,9 @@
-//! The network of a simulation: streams between machines, and what happens to them.
+//! The simulated network.
 //!
-//! TCP as its users see it: bytes arrive in order or the connection breaks. So a lost packet is a stall, and now and then
-//! a break; a partition either holds what is sent until it heals ([`Passage::Held`]) or answers that there is no way
-//! ([`Passage::Refused`]), each direction of each pair by itself.
+//! It models TCP as applications see it: bytes arrive in order, or the connection breaks. Packet
+//! loss appears as a stall, or occasionally a reset. A partition either delays data until it heals
+//! ([`Passage::Held`]) or rejects it ([`Passage::Refused`]), separately for each direction of each
+//! pair.
 
 use super::pipe::{PIPE_BYTES_MAX, Pipe};
 use crate::network::{Connection, Listener, Network};
@@ -25,9 +26,9 @@ use tokio::time::{Instant, Sleep};
 /// Connections that wait to be accepted.
 const BACKLOG: usize = 128;
 const FIRST_EPHEMERAL_PORT: u16 = 40_000;
-/// Below so many remembered pipes nobody looks for those that are gone.
+/// Closed pipes are pruned only above this count.
 const PIPES_MIN: usize = 256;
-/// A lost packet is sent again after up to so long; likewise what a partition held when it heals.
+/// The longest retransmission delay, after a lost packet or a healed partition.
 const RETRANSMIT_MS_MAX: u64 = 400;
 
 /// Whether bytes get from one machine to another.
@@ -42,12 +43,12 @@ pub enum Passage {
     Refused,
 }
 
-/// What the network is like where nothing is partitioned.
+/// The latency, bandwidth and loss of links that are not partitioned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Weather {
-    /// One way, at least.
+    /// The minimum one-way delay.
     pub latency: Duration,
-    /// And up to so much more.
+    /// The maximum additional delay.
     pub jitter: Duration,
     /// Of one connection.
     pub bytes_per_ms: u64,
@@ -79,12 +80,12 @@ pub struct Traffic {
     pub bytes: u64,
 }
 
-/// Why a machine is not there.
+/// Why a machine is offline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Absence {
-    /// Its kernel lives, and says so.
+    /// The process was killed, and the kernel resets its connections.
     Killed,
-    /// It says nothing.
+    /// The machine lost power, and does not respond.
     Dark,
 }
 
@@ -110,7 +111,7 @@ struct State {
     next_port: u16,
     sends: u64,
     traffic: BTreeMap<IpAddr, Traffic>,
-    /// Machines whose end nobody shall hear of.
+    /// Machines that lost power. Their peers are not notified.
     silent: BTreeSet<IpAddr>,
 }
 
@@ -145,7 +146,7 @@ impl Fabric {
         Self(Arc::new(Inner { state: Mutex::new(state), changed: Notify::new() }))
     }
 
-    /// From now on it is like this.
+    /// Changes the link conditions.
     pub fn set_weather(&self, weather: Weather) {
         self.state().weather = weather;
     }
@@ -191,7 +192,7 @@ impl Fabric {
         std::mem::take(&mut self.state().traffic)
     }
 
-    /// A machine is there (again): what was connected to its last life breaks.
+    /// Brings a machine online, and resets the connections of its previous run.
     pub(super) fn appear(&self, address: IpAddr) {
         let mut state = self.state();
         if state.absent.remove(&address).is_some() {
@@ -226,10 +227,10 @@ impl Fabric {
         self.0.state.lock()
     }
 
-    /// Waits until a connect from one machine to another gets an answer: where its listener is.
+    /// Waits until a connection attempt is answered, and returns the listener's queue.
     async fn reach(&self, from: IpAddr, to: SocketAddr) -> io::Result<mpsc::Sender<Arrival>> {
         loop {
-            // listens before it looks
+            // Subscribe before checking, so that no change is missed.
             let changed = self.0.changed.notified();
             let answer = self.state().answer(from, to);
             match answer {
@@ -256,7 +257,7 @@ impl State {
         self.passages.get(&(from, to)).copied().unwrap_or_default()
     }
 
-    /// What a connect is told; `None`: nothing yet.
+    /// The result of a connection attempt; `None` while it is unanswered.
     fn answer(&self, from: IpAddr, to: SocketAddr) -> Option<io::Result<mpsc::Sender<Arrival>>> {
         let refused = || Some(Err(io::ErrorKind::ConnectionRefused.into()));
         match (self.passage(from, to.ip()), self.passage(to.ip(), from)) {
@@ -308,7 +309,7 @@ impl State {
         }
     }
 
-    /// The fate of a send: how late it comes, or that it breaks its connection.
+    /// The delay of a send; `None` if it breaks the connection.
     fn fate(&mut self, bytes: usize) -> Option<Duration> {
         self.sends += 1;
         let (lost, broken) = (self.weather.lost_per_million, self.weather.broken_per_million);

@@ -1,7 +1,7 @@
-//! All that runs of one process, so that it can be ended, or held, in the middle of anything.
+//! Tracks all tasks of one process run, so that it can be killed or paused at any await.
 //!
-//! While a task of a life is polled or dropped, [`Life::current`] is that life: so code that can only call a function
-//! without a context (a library's runtime) still spawns into the process that it belongs to.
+//! [`Life::current`] is set while one of its tasks is polled or dropped. Code without a context,
+//! such as a library's runtime, thus spawns into the right process.
 
 use super::DiskConduct;
 use crate::random::{Random, SeededRandom};
@@ -20,10 +20,10 @@ thread_local! {
     static CURRENT: RefCell<Option<Life>> = const { RefCell::new(None) };
 }
 
-/// Below so many remembered tasks nobody looks for those that have ended.
+/// Finished tasks are pruned only above this count.
 const TASKS_MIN: usize = 256;
 
-/// The life of a process. A clone is the same life.
+/// One run of a simulated process. Clones share their state.
 #[derive(Clone)]
 pub struct Life(Arc<Inner>);
 
@@ -39,7 +39,7 @@ struct State {
     /// Look for ended tasks when there are more than this.
     prune_at: usize,
     has_ended: bool,
-    /// While it is paused: who wants to go on.
+    /// While the process is paused, the tasks to wake on resume.
     paused: Option<Vec<Waker>>,
 }
 
@@ -55,7 +55,7 @@ impl Life {
         Self(Arc::new(Inner { random: SeededRandom::new(seed), disk, state }))
     }
 
-    /// The life of the task that runs; `None`: this is no simulation, or its driver.
+    /// The process run of the current task; `None` outside a simulation, or in its driver.
     pub fn current() -> Option<Self> {
         CURRENT.with(|current| current.borrow().clone())
     }
@@ -132,7 +132,7 @@ impl Life {
     }
 }
 
-/// Gives the place back to who had it.
+/// Restores the previous current process when dropped.
 struct Entered(Option<Life>);
 
 impl Drop for Entered {

@@ -1,27 +1,28 @@
-//! How likely a machine takes the turns that code hardly ever takes, and which it has taken: the randomness of one life.
+//! Controls and counts the rare code paths that a simulated machine takes.
 
 use crate::random::{Random, SeededRandom};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// One in so many, while they are likely: often enough that several come together within seconds.
+/// While enabled, one call in this many takes its rare path, so that several coincide within
+/// seconds.
 const ONE_IN: u64 = 10;
 
-/// The odds of a machine, whoever lives on it. A clone is the same.
+/// A machine's setting for rare paths, which persists across boots. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct Odds(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// None while rare turns are as rare as anywhere: never taken.
+    /// `None` while rare paths are disabled.
     dice: Option<SeededRandom>,
     taken: BTreeMap<&'static str, usize>,
     always: Vec<&'static str>,
 }
 
 impl Odds {
-    /// From now on rare turns are taken often, as a seed says; `None`: they are rare again.
+    /// Enables rare paths with this seed; `None` disables them.
     pub fn set(&self, seed: Option<u64>) {
         self.state().dice = seed.map(SeededRandom::new);
     }
@@ -53,7 +54,8 @@ impl Odds {
     }
 }
 
-/// The randomness of one life. Rare turns have dice of their own: without them all else is the same.
+/// The randomness of one process run. Rare paths use a separate generator, so that they do not
+/// shift other draws.
 pub(super) struct SimRandom {
     pub(super) stream: SeededRandom,
     pub(super) odds: Odds,

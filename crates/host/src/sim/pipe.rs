@@ -7,7 +7,8 @@ use std::net::IpAddr;
 use std::task::Waker;
 use tokio::time::Instant;
 
-/// What is on its way or unread; who sends more waits. The socket buffers of a machine, made small.
+/// The limit on data in flight or unread, beyond which the sender blocks. It models small socket
+/// buffers.
 pub(super) const PIPE_BYTES_MAX: usize = 256 << 10;
 
 /// See the module.

@@ -1,4 +1,4 @@
-//! Images of what lies below a directory: for a disk that is wiped, goes back in time, or is a copy of another one.
+//! Images of a directory tree, to simulate a disk that is wiped, rolled back or cloned.
 
 use super::{Content, Image, SimDisk};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,8 +38,8 @@ impl SimDisk {
         }
     }
 
-    /// Puts an image in the place of everything below a directory, durably; one without files wipes it. Whoever has files
-    /// open there goes on with those that were: it is for machines that are down.
+    /// Durably replaces a directory tree with an image; an empty image wipes it. Open handles keep
+    /// the old files, so use this only while the machine is down.
     pub fn put_image(&self, below: &Path, image: &DiskImage) {
         let mut inner = self.state();
         inner.names.retain(|path, _| !path.starts_with(below));

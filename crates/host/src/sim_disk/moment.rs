@@ -1,9 +1,9 @@
-//! Every disk that a power cut may leave, one by one: where [`CutStyle`](super::CutStyle) throws dice once, a test that
-//! wants all of them asks here.
+//! Enumerates the crash states of a disk, where [`CutStyle`](super::CutStyle) samples only one.
 //!
-//! From [`SimDisk::keep_moments`] on, the disk keeps how it was before each step. Each such moment knows its un-synced
-//! pieces: the sectors of writes, pages of holes, lengths and names, of which a cut keeps any set. So a script runs once,
-//! and its crash states are made afterwards. Contents are shared until they differ, so that an image is cheap.
+//! After [`SimDisk::keep_moments`], the disk records its state before each step. Each such *moment*
+//! has unsynced *pieces* (sectors of writes, pages of holes, lengths and names), of which any
+//! subset may survive a power loss. A test runs its script once and derives the crash states
+//! afterwards. Contents are copy-on-write, so moments are cheap.
 
 use super::{Change, Fate, Inner, SimDisk};
 use parking_lot::Mutex;
@@ -20,7 +20,7 @@ impl std::fmt::Debug for Moment {
     }
 }
 
-/// A fate that somebody else decides, piece by piece.
+/// Lets the caller decide which pieces survive.
 struct Chosen<F> {
     keeps: F,
     next: usize,
@@ -48,7 +48,7 @@ impl SimDisk {
         self.state().moments.as_ref().map_or(0, Vec::len)
     }
 
-    /// The moments before all steps since, and the present one; keeps no more of them.
+    /// Stops recording, and returns the recorded moments and the current one.
     pub fn take_moments(&self) -> Vec<Moment> {
         let mut inner = self.state();
         let mut moments = inner.moments.take().unwrap_or_default();
@@ -130,8 +130,9 @@ impl super::Content {
     }
 }
 
-/// Sets of pieces of which a cut keeps one: all of them where there are at most `most`; else none, all, each beginning,
-/// each piece lost alone or kept alone as far as that goes, and then what the dice say, `most` together.
+/// Subsets of surviving pieces to test: all subsets if there are at most `most`. Otherwise `most`
+/// in total: the empty and full sets, prefixes, single pieces lost or kept as far as they fit, and
+/// then random sets.
 pub fn sets_of_pieces(pieces: usize, most: usize, dice: &dyn crate::Random) -> Vec<Vec<bool>> {
     if pieces < usize::BITS as usize && 1 << pieces <= most {
         let kept = |set: usize| (0..pieces).map(|piece| set >> piece & 1 == 1).collect();

@@ -1,7 +1,7 @@
-//! The bytes of a file, page by page: one of zeroes takes no memory, and the others are shared until they differ.
+//! Sparse, copy-on-write file contents.
 //!
-//! Logs and segments have their full length long before they are filled, and images of whole disks are kept: neither costs
-//! more than what was written.
+//! Logs and segments are preallocated, and tests keep images of whole disks. Both cost only the
+//! memory of the pages that were written.
 
 use super::PAGE_BYTES;
 use std::ops::Range;
@@ -11,7 +11,7 @@ type Page = [u8; PAGE_BYTES];
 
 static ZEROES: Page = [0; PAGE_BYTES];
 
-/// See the module. Between its end and that of its last page all is zero.
+/// A file's pages. The bytes after the end of the file are zero.
 #[derive(Clone, Default)]
 pub(super) struct Pages {
     /// `None`: zeroes.
@@ -80,7 +80,7 @@ impl Pages {
         count
     }
 
-    /// Whether nothing but zeroes stands there; so it is behind the end.
+    /// Whether the range is all zeroes. Bytes after the end count as zero.
     pub(super) fn is_blank(&self, offset: usize, end: usize) -> bool {
         self.parts(offset, end).all(|part| *part == ZEROES[..part.len()])
     }
@@ -95,12 +95,12 @@ impl Pages {
     }
 }
 
-/// The bytes of a page, which from now on are its own.
+/// The page for writing, copied first if it is shared.
 fn own(page: &mut Option<Arc<Page>>) -> &mut Page {
     Arc::make_mut(page.get_or_insert_with(|| Arc::new(ZEROES)))
 }
 
-/// The pages that a range touches, each with what of it that is.
+/// The pages that a range touches, each with the range within it.
 fn pages_of(offset: usize, end: usize) -> impl Iterator<Item = (usize, Range<usize>)> {
     (offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES)).map(move |at| {
         let begin = at * PAGE_BYTES;
