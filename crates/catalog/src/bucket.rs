@@ -1,8 +1,9 @@
-//! What a range knows of buckets: the rows that apply judges by, and the fence with which a bucket's deletion begins.
+//! A range's bucket rows, against which apply validates operations, and the fence that starts a
+//! bucket's deletion.
 //!
-//! A fence refuses every later operation, so what is left of the bucket, its open uploads, may be aborted piece by
-//! piece: every entry sweeps a few. What was aborted does not come back. So whoever deletes a bucket first has every range
-//! refuse it, of which each may still say that it has objects, and puts up the fences when none has.
+//! A fence refuses every later operation, so the bucket's open uploads can be aborted a few per
+//! entry. That cannot be undone. A deletion therefore first makes every range refuse the bucket,
+//! and installs the fences only if no range reports objects.
 
 use crate::row::{KnownBucket, UploadRow};
 use crate::step::{Step, Stop};
@@ -12,7 +13,7 @@ use ashlar_types::{
     REFUSED_BUCKETS_APPLY_VERSION, Refusal, SWEEP_APPLY_VERSION, Versioning, decode,
 };
 
-/// How many uploads one entry aborts for fences: an entry stays in the milliseconds.
+/// The most uploads of fenced buckets that one entry aborts, so that it takes milliseconds.
 const SWEPT_PER_ENTRY_MAX: usize = 32;
 
 impl Step<'_, '_> {
@@ -52,7 +53,7 @@ impl Step<'_, '_> {
         Ok(Applied::Fenced(self.interval.clone()))
     }
 
-    /// Refuses a bucket that has no objects here; `false`: that is so already.
+    /// Refuses a bucket that has no objects here. Returns `false` if it was already refused.
     fn refuse(&mut self, bucket: BucketId, epoch: Epoch) -> Result<bool, Stop> {
         self.overlapping(bucket)?;
         let known = self.bucket_row(bucket)?;
@@ -88,7 +89,7 @@ impl Step<'_, '_> {
         Ok(Applied::Done)
     }
 
-    /// Whether the range's version of apply knows them.
+    /// Whether the range's apply version supports object versions.
     pub(crate) fn keeps_versions(&self) -> bool {
         self.head.apply_version >= OBJECT_VERSIONS.ranges
     }
@@ -101,8 +102,8 @@ impl Step<'_, '_> {
             let rows = self.txn.rows(&from, to.as_deref(), left)?;
             let last = rows.len() < left;
             left -= rows.len();
-            // a backup that was taken since the latest operation names what is freed here: by this it is told from what was
-            // freed before (D2)
+            // The new generation shows that an earlier backup still references the parts freed here
+            // (D2).
             if !rows.is_empty() && self.head.apply_version >= SWEEP_APPLY_VERSION {
                 self.next_generation();
             }
@@ -153,7 +154,7 @@ impl Step<'_, '_> {
         if self.interval.overlaps_bucket(bucket) { Ok(()) } else { Err(Refusal::OutsideRange) }
     }
 
-    /// Whether the row has to change to be in `state` at `epoch`; an epoch that is past is refused.
+    /// Whether the row must change to be in `state` at `epoch`. Refuses a stale epoch.
     fn must_change(
         &self,
         known: Option<&BucketRow>,

@@ -1,4 +1,4 @@
-//! Contents in rows: how extents and tails are stored, walked and freed.
+//! Stores, reads and frees the extents and inline tails of contents.
 
 use crate::row::{EXTENTS_PER_ROW, ExtentsRow, StoredContent};
 use crate::step::Step;
@@ -53,7 +53,7 @@ impl Step<'_, '_> {
         length(content).ok_or(Refusal::Unsupported)
     }
 
-    /// Writes a content's rows; what misses a slot enters the repair index.
+    /// Writes a content's rows, and adds extents with missing shards to the repair index.
     pub(crate) fn store(
         &mut self,
         owner: &ExtentOwner,
@@ -138,7 +138,7 @@ impl Pieces {
         offset < self.to && offset.saturating_add(length) > self.from
     }
 
-    /// Adds the extents that lie in the span; gives the offset behind them.
+    /// Adds the extents that lie in the span, and returns the offset after them.
     fn extents(&mut self, mut offset: u64, extents: &[Extent]) -> u64 {
         for extent in extents {
             if self.wants(offset, extent.length) && !self.full() {

@@ -1,19 +1,20 @@
-//! A delete that its own client sends again, because the answer was lost: it gets the first answer again (C7).
+//! Gives a retried delete its original response (C7).
 //!
-//! A PUT is recognised by the object that it made; behind a delete there is none. Where versions are kept, the delete marker
-//! says which request made it. Where they are not, nothing is left of the key. There a delete without a condition answers the
-//! same by itself; one that had a condition would be refused now, so a row keeps its request for a while.
+//! A retried PUT is recognised by the object that it created. In a versioned bucket, the delete
+//! marker records the request in the same way. Otherwise nothing remains of the key. An
+//! unconditional delete is then idempotent, but a conditional one would be refused, so a row
+//! records its request for a while.
 
 use crate::row::{ObjectRow, VersionRow};
 use crate::step::Step;
 use crate::{CatalogError, key};
 use ashlar_types::{Applied, Delete, RETRIED_DELETES_APPLY_VERSION, RequestToken, WriteCondition};
 
-/// How long a request is kept that has deleted an object: clients that try again give up within minutes.
+/// How long a delete request is recorded. Clients stop retrying within minutes.
 const DELETED_KEPT_MS: u64 = 3600 * 1000;
 
 impl Step<'_, '_> {
-    /// What this very request was answered before; `None`: it is new, or somebody else's.
+    /// The earlier result of this request; `None` if it is not a retry.
     pub(crate) fn deleted_before(
         &self,
         op: &Delete,
@@ -29,7 +30,8 @@ impl Step<'_, '_> {
         Ok(kept.map(|_| Applied::Deleted { existed: true }))
     }
 
-    /// The same, where the newest version of the key is the delete marker that the request has made.
+    /// The earlier result, if this request created the delete marker that is the key's newest
+    /// version.
     pub(crate) fn marked_before(&self, op: &Delete) -> Result<Option<Applied>, CatalogError> {
         let Some(token) = self.kept_token(op) else { return Ok(None) };
         match self.txn.newest_older(&op.at)? {
@@ -40,7 +42,7 @@ impl Step<'_, '_> {
         }
     }
 
-    /// Of a bucket that keeps no versions: the object of the key is gone.
+    /// Records the request that deleted an object in an unversioned bucket.
     pub(crate) fn remember_delete(&mut self, op: &Delete) {
         if op.condition == WriteCondition::Always {
             return;
@@ -52,7 +54,7 @@ impl Step<'_, '_> {
         }
     }
 
-    /// The request, where the range's version of apply keeps it.
+    /// The request token, if the range's apply version stores it.
     pub(crate) fn kept_token(&self, op: &Delete) -> Option<RequestToken> {
         op.token.filter(|_| self.head.apply_version >= RETRIED_DELETES_APPLY_VERSION)
     }

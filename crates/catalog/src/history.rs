@@ -1,4 +1,4 @@
-//! The history of a bucket in a range: what it records, and its part in a snapshot.
+//! The history of a bucket in a range: what it records, and its part in a bucket snapshot.
 //!
 //! A removed version moves to the family `h` with its content, and keeps the stamps of its commit and its removal.
 //! `docs/internals/history.md` describes the protocol.

@@ -1,9 +1,10 @@
-//! Where rows lie: the keys of the node-wide ordered map.
+//! The row keys of the node-wide key-value store.
 //!
-//! Two kinds of families share one key space. *Object families* are keyed `family | bucket u64 BE | key | …`, so that a
-//! range is the same interval in each of them. *Range families* are keyed `family | range u64 BE | …`: what a range
-//! keeps for itself. An object key is escaped (0x00 becomes 0x00 0xFF) and ended by 0x00 0x00: rows sort as keys do, and
-//! the rows of a key lie together. Integers in keys are big endian, because the map compares bytes.
+//! Two kinds of families share one key space. *Object families* are keyed `family | bucket u64 BE |
+//! key | …`, so that a range is the same interval in each of them. *Range families* are keyed
+//! `family | range u64 BE | …` and hold a range's own state. An object key is escaped (0x00 becomes
+//! 0x00 0xFF) and terminated by 0x00 0x00, so rows sort in key order and the rows of a key are
+//! adjacent. Integers are big endian, because the store compares bytes.
 //!
 //! The tables are in `docs/formats/catalog.md`.
 
@@ -42,7 +43,7 @@ pub(crate) mod family {
     pub(crate) const MARK: u8 = b'i';
     /// Object: the generation of an imported version.
     pub(crate) const FOREIGN_ID: u8 = b'j';
-    /// Object: requests that have deleted one, on a condition.
+    /// Object: recent conditional delete requests.
     pub(crate) const DELETED: u8 = b'k';
     /// Range: rows that expire, by time.
     pub(crate) const EXPIRY: u8 = b'l';
@@ -66,7 +67,7 @@ pub(crate) mod family {
     pub(crate) const UPLOAD: u8 = b'u';
     /// Object: older versions and delete markers.
     pub(crate) const VERSION: u8 = b'v';
-    /// Object: what became of an upload id.
+    /// Object: the state of an upload, by id.
     pub(crate) const UPLOAD_STATE: u8 = b'w';
     /// Object: extents beyond those in the record.
     pub(crate) const EXTENTS: u8 = b'x';
@@ -99,7 +100,7 @@ pub(crate) mod family {
     ];
 }
 
-/// An interval of the map's keys: the first key inside, and the first behind.
+/// An interval of row keys: inclusive start and exclusive end.
 pub type KeySpan = (Vec<u8>, Option<Vec<u8>>);
 
 /// The key of a row in `c` or `v`. It is a separate type so that `Txn::put` and `Txn::remove` do not accept it: only
@@ -123,16 +124,17 @@ impl Deref for VersionKey {
 
 const KEY_END: [u8; 2] = [0, 0];
 
-/// Rows of the replica itself (applied index, membership), which the caller writes beside the rows of an apply: they are
-/// no part of the state hash, of [`crate::export`] or of [`crate::owned_intervals`].
+/// The key of a replica-local row (applied index, membership), which the caller writes in the batch
+/// of an apply. Such rows are excluded from the state hash, [`crate::export`] and
+/// [`crate::owned_intervals`].
 pub fn system_key(range: RangeId, field: u8) -> Vec<u8> {
     let mut row = of_range(family::SYSTEM, range);
     row.push(field);
     row
 }
 
-/// Whether lists and queues are read across rows of this kind: those that were removed may lie in their way. Only results
-/// are asked for one by one, and they are most of what is ever removed.
+/// Whether rows of this kind are read by scans, which removed rows can slow down. Only results are
+/// not, and they account for most removals.
 pub fn is_scanned(row: &[u8]) -> bool {
     row.first() != Some(&family::RESULT)
 }
@@ -142,7 +144,7 @@ pub fn is_inline_content(row: &[u8]) -> bool {
     row.first() == Some(&family::INLINE)
 }
 
-/// Where all rows lie that are not scanned: [`is_scanned`].
+/// The span of the rows for which [`is_scanned`] is false.
 pub fn unscanned_rows() -> KeySpan {
     let start = vec![family::RESULT];
     let end = successor(&start);
@@ -164,7 +166,8 @@ pub(crate) fn range_interval(family: u8, range: RangeId) -> KeySpan {
     (start, end)
 }
 
-/// Where the rows of keys at and behind `at` begin: neither key end nor anything behind it.
+/// The lower bound of the rows of this key and all later keys: the escaped key without its
+/// terminator.
 pub(crate) fn point(family: u8, bucket: BucketId, key: &[u8]) -> Vec<u8> {
     let mut row = Vec::with_capacity(key.len() + 45);
     row.push(family);
@@ -205,7 +208,7 @@ pub(crate) fn version(at: &KeyPoint, generation: Generation) -> VersionKey {
     VersionKey(behind_key(family::VERSION, at, &[&(!generation.0).to_be_bytes()]))
 }
 
-/// Behind all versions of the key: no operation has generation 0.
+/// Sorts after all versions of the key, because no operation has generation 0.
 pub(crate) fn null_pointer(at: &KeyPoint) -> VersionKey {
     version(at, Generation(0))
 }
@@ -253,8 +256,8 @@ pub(crate) fn extents(at: &KeyPoint, object: ObjectId) -> Vec<u8> {
     behind_key(family::EXTENTS, at, &[&object.0.to_be_bytes()])
 }
 
-/// An extent row is keyed by the offset behind its last byte: the map scans forward only, and the first row with an end
-/// behind an offset is the one that holds it. `first` tells rows of empty extents apart.
+/// An extent row is keyed by its end offset, because the store only scans forward: the first row
+/// that ends after an offset contains it. `first` distinguishes rows of empty extents.
 pub(crate) fn extents_row(at: &KeyPoint, object: ObjectId, end: u64, first: u32) -> Vec<u8> {
     let mut row = extents(at, object);
     row.extend_from_slice(&end.to_be_bytes());
@@ -323,7 +326,7 @@ pub(crate) fn garbage(range: RangeId, extent: ExtentId) -> Vec<u8> {
     row
 }
 
-/// Repair rows sort by margin: the worst comes first.
+/// Repair rows sort by remaining fault tolerance (`margin`), lowest first.
 pub(crate) fn repair(range: RangeId, margin: u8, extent: ExtentId) -> Vec<u8> {
     let mut row = of_range(family::REPAIR, range);
     row.push(margin);
@@ -352,7 +355,7 @@ pub(crate) fn expiry(range: RangeId, at_ms: u64, row: &[u8]) -> Vec<u8> {
     key
 }
 
-/// The first key behind all keys that begin with `prefix`; `None`: there is none.
+/// The first key after all keys that begin with `prefix`, if there is one.
 pub(crate) fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     let kept = prefix.iter().rposition(|&byte| byte != 0xff)?;
     let mut end = prefix[..=kept].to_vec();
@@ -381,7 +384,7 @@ pub(crate) fn bucket_interval(family: u8, bucket: BucketId, interval: &Interval)
     (from.max(start), to)
 }
 
-/// Takes a row key of an object family apart: the object key, and what stands behind its end.
+/// Splits a row key of an object family into the object key and the suffix after its terminator.
 pub(crate) fn split(row: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let mut rest = row.get(9..)?;
     let mut key = Vec::with_capacity(rest.len());
@@ -401,7 +404,7 @@ pub(crate) fn split(row: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     }
 }
 
-/// The key of an object that a row of an object family belongs to, and what stands behind it.
+/// The bucket and object key in a row key of an object family, and the remaining suffix.
 pub(crate) fn point_of(row: &[u8]) -> Result<(KeyPoint, &[u8]), CatalogError> {
     let bucket = row.get(1..9).and_then(read_u64);
     match (bucket, split(row)) {
@@ -410,7 +413,7 @@ pub(crate) fn point_of(row: &[u8]) -> Result<(KeyPoint, &[u8]), CatalogError> {
     }
 }
 
-/// The last eight bytes of a fixed-width row key, as the integer they are.
+/// Decodes eight bytes of a row key as a big-endian integer.
 pub(crate) fn read_u64(bytes: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(bytes.try_into().ok()?))
 }

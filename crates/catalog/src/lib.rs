@@ -1,13 +1,16 @@
 //! The metadata state machine: command and state in, result and writes out.
 //!
-//! Apply is pure (R9): it reads a [`View`] of the ordered map, an entry and the in-memory head, and gives results and the
-//! rows to write. It knows no clock, no randomness and no unordered map; what must be the same everywhere is in the entry.
+//! Apply is pure (R9). It reads a [`View`] of the key-value store, a log entry and the in-memory
+//! head, and returns results and the rows to write. It uses no clock, randomness or unordered map,
+//! so every replica computes the same state.
 //!
-//! - [`Range`]: one slice of the key space: objects, uploads, gc queue, repair index, usage, remembered results.
-//! - [`Root`]: what all share: cluster map, bucket directory, range directory, sessions.
-//! - [`OrderedMap`], [`View`], [`Writes`]: the map on which both stand; the engines are in crate `map`.
+//! - [`Range`]: one interval of the key space, with its objects, uploads, gc queue, repair index,
+//!   usage and remembered results.
+//! - [`Root`]: the cluster-wide state: cluster map, bucket directory, range directory and sessions.
+//! - [`OrderedMap`], [`View`], [`Writes`]: the key-value store under both. The engines are in crate
+//!   `map`.
 //!
-//! What it leaves out: replication (crate `meta`).
+//! Replication of the log is in crate `meta`.
 
 mod attributes;
 mod bucket;
@@ -76,8 +79,8 @@ pub use root::{Root, first_id_at, root_export, root_owned_intervals};
 pub use transfer::unpack_transfer;
 pub use weigh::{Weight, weigh};
 
-/// The state could not be read or is not understood. Never the same on every replica: this replica stops, drops its view
-/// and the [`Range`] or [`Root`] that failed, and rebuilds them.
+/// The state could not be read or decoded. The failure is local to this replica, which stops, drops
+/// its view and the failed [`Range`] or [`Root`], and rebuilds them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CatalogError {
     /// The engine failed.
@@ -96,7 +99,7 @@ pub enum CatalogError {
     ApplyVersion {
         /// The version asked for.
         found: u32,
-        /// The newest one that is known here.
+        /// The newest version that this binary supports.
         known: u32,
     },
 }

@@ -1,7 +1,8 @@
-//! Pages of keys in byte order, rolled up to a delimiter.
+//! Lists keys in pages, in byte order, rolled up to a delimiter.
 //!
-//! The cost of a page is that of its entries (C4): what lies under a common prefix is skipped by one seek. Nothing at or
-//! before `after` is given: a common prefix that `after` equals or lies in was on an earlier page.
+//! The cost of a page depends only on its entries (C4), because one seek skips all keys under a
+//! common prefix. Nothing at or before `after` is returned: a common prefix that equals or contains
+//! `after` was on an earlier page.
 
 use crate::key::{self, family};
 use crate::merged::{Found, Versions};
@@ -18,7 +19,7 @@ use std::ops::ControlFlow;
 /// A page with descriptions or tags ends after about this many bytes.
 pub(crate) const PAGE_BYTES_MAX: usize = 1 << 20;
 
-/// What is to be walked.
+/// The parameters of a listing.
 pub(crate) struct Walk<'a> {
     pub(crate) view: Source<'a>,
     pub(crate) interval: &'a Interval,
@@ -36,7 +37,7 @@ pub(crate) struct Row<'a> {
 }
 
 impl Walk<'_> {
-    /// Where a walk begins that has given everything up to `after`; `None`: nothing can follow.
+    /// The first row key to read after `after`; `None` if nothing can follow.
     pub(crate) fn start_behind(&self, after: &[u8]) -> Option<Vec<u8>> {
         let prefix = key::point(self.family, self.bucket, self.prefix);
         if after.is_empty() {
@@ -49,7 +50,7 @@ impl Walk<'_> {
         behind.map(|behind| behind.max(prefix))
     }
 
-    /// Where a walk begins that stopped inside the rows of `after`, at `row`.
+    /// The first row key to read if the previous page ended at `row`, among the rows of `after`.
     pub(crate) fn start_inside(&self, after: &[u8], row: Vec<u8>) -> Option<Vec<u8>> {
         match self.common_prefix(after) {
             Some(_) => self.start_behind(after),
@@ -103,7 +104,7 @@ impl Walk<'_> {
         Ok(page)
     }
 
-    /// What is walked from `start` on.
+    /// The span to scan from `start` on.
     pub(crate) fn span(&self, start: Vec<u8>) -> KeySpan {
         let (least, end) = self.bounds();
         (start.max(least), end)
@@ -121,7 +122,7 @@ impl Walk<'_> {
         (start.max(prefix), end)
     }
 
-    /// What a key is rolled up to.
+    /// The common prefix that a key is rolled up to, if any.
     fn common_prefix<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
         common_prefix(key, self.prefix, self.delimiter)
     }
@@ -201,7 +202,7 @@ fn detail_bytes(attributes: &Attributes) -> usize {
     tags.chain(description).sum()
 }
 
-/// A page of versions: what `currents` and `olders` walk over, merged.
+/// A page of versions, merged from `currents` and `olders`.
 pub(crate) fn version_page(
     listed: &Listed<'_>,
     currents: &Walk<'_>,
@@ -236,8 +237,9 @@ pub(crate) fn version_page(
     Ok(page)
 }
 
-/// Those that follow what was given. A version that is gone since cannot tell how old it was, if it was `null`: then those
-/// of its key are given again from the first, because repeating is better than skipping.
+/// The versions after the marker. If the marker is a `null` version that has since been removed,
+/// its position is unknown. The listing then restarts at the key's newest version, because
+/// repeating is better than skipping.
 fn versions_behind<'a, 'v>(
     txn: &'a Txn<'v>,
     currents: &Walk<'_>,
@@ -265,7 +267,8 @@ fn versions_behind<'a, 'v>(
     }
 }
 
-/// Whether the first version of a key that a page meets is the newest: it may have begun in the middle of them.
+/// Whether the first version of a key on a page is its newest. A page can start in the middle of a
+/// key's versions.
 fn is_latest(txn: &Txn<'_>, found: &Found, list: &ListVersions) -> Result<bool, CatalogError> {
     if list.after_version.is_none() || found.at.key != list.after || found.is_current {
         return Ok(true);

@@ -1,7 +1,7 @@
-//! The ordered map on which a catalog stands: the trait that each engine implements (crate `map`).
+//! The interface of the ordered key-value store under a catalog. The engines are in crate `map`.
 //!
-//! The map is a volatile view: a batch is atomic, but it may be lost with a crash unless [`OrderedMap::sync`] returned
-//! after it; what is lost is rebuilt from a snapshot file and the log.
+//! A batch is atomic, but a crash may lose it unless a later [`OrderedMap::sync`] has returned.
+//! Lost batches are rebuilt from a Raft snapshot and the log.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -9,26 +9,27 @@ use std::ops::ControlFlow;
 /// An engine failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MapError {
-    /// It may do the same later: for want of memory or of open files, for instance.
+    /// A failure that may be transient, such as a lack of memory or file descriptors.
     #[error("the metadata key-value store failed: {0}")]
     Failed(String),
-    /// It has lost rows, or takes no more of them: the map is to be thrown away and rebuilt.
+    /// The engine has lost rows or accepts no more writes. The store must be discarded and rebuilt.
     #[error("the metadata key-value store is corrupt: {0}")]
     Broken(String),
 }
 
-/// What a scan calls with each row's key and value.
+/// The callback of a scan, which receives each row's key and value.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
-/// What [`View::scan_sizes`] calls with each row's key and the length of its value.
+/// The callback of [`View::scan_sizes`], which receives each row's key and value length.
 pub type VisitSize<'a> = &'a mut dyn FnMut(&[u8], usize) -> ControlFlow<()>;
 
-/// One state of the map: it does not change while it is held.
+/// An immutable, consistent view of the store.
 pub trait View: Send {
     /// The value under `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, MapError>;
 
-    /// Visits the rows from `from` up to and without `to` (`None`: to the end), in byte order, until the visitor breaks.
+    /// Visits the rows from `from` up to but excluding `to` (`None`: unbounded), in byte order,
+    /// until the visitor breaks.
     fn scan(&self, from: &[u8], to: Option<&[u8]>, visit: Visit<'_>) -> Result<(), MapError>;
 
     /// Like [`View::scan`], but may read the separately stored values of up to `batch_rows` rows together, in bounded memory.
@@ -72,14 +73,14 @@ impl Writes {
 
 /// An ordered map: many readers, one writer at a time.
 pub trait OrderedMap: Send + Sync {
-    /// The state now. Cheap; writers go on.
+    /// A view of the current state. It is cheap and does not block writers.
     fn view(&self) -> Box<dyn View>;
-    /// Applies all of `writes` or nothing. Not durable by itself.
+    /// Applies `writes` atomically. They are not durable until the next sync.
     fn write(&self, writes: Writes) -> Result<(), MapError>;
-    /// Waits until all written so far is on stable storage.
+    /// Waits until all earlier writes are on stable storage.
     fn sync(&self) -> Result<(), MapError>;
-    /// Does away with what removed rows have left in the way of scans, once that is worth the writing. Whoever holds a map
-    /// calls it every few seconds, where it may block. What the map has never depends on it.
+    /// Compacts the tombstones that slow down scans, once that is worth the I/O. The store's owner
+    /// calls this every few seconds from a thread that may block. It never changes the contents.
     fn tidy(&self) -> Result<(), MapError> {
         Ok(())
     }

@@ -1,8 +1,9 @@
-//! How a range ends, and its left neighbour takes its keys (`docs/adr/0025`).
+//! Merges: a range ends, and its left neighbour takes over its keys (`docs/adr/0025`).
 //!
-//! A range with rows ends through [`crate::transfer`]. Every range passes on what it has refused:
-//! sessions, deleted buckets, commands that it has applied. Of the last the neighbour knows nothing but when it took the
-//! keys: a command that was perhaps sent before that is answered as one whose result is forgotten (C7).
+//! A range with rows ends through [`crate::transfer`]. The neighbour must keep refusing the
+//! sessions, deleted buckets and repeated commands that the ended range would refuse. It does not
+//! get the remembered results, so it records the index of the merge, and answers a command that may
+//! have been sent earlier as if its result were forgotten (C7).
 
 use crate::key::{self, family};
 use crate::range::{DESCRIPTOR_FIELD, FLOOR_FIELD, HEAD_FIELD, MERGE_FIELD, Range, SPLIT_FIELD};
@@ -16,17 +17,17 @@ use ashlar_types::{
     bug, decode,
 };
 
-/// More buckets are not handed on: what a range leaves is one entry of two logs.
+/// The most bucket rows that a merge passes on. The merge state must fit into one log entry.
 const BUCKETS_MAX: usize = 4096;
-/// So many joints are told apart; beyond that the oldest two become one.
+/// The most merge boundaries that are recorded. Beyond this, the oldest two are combined.
 const JOINTS_MAX: usize = 16;
 
 impl MergeRow {
-    /// What both sides of a split have of it, where the right one begins at `at`.
+    /// Divides the merge boundaries at a split point, and returns those of the right side.
     pub(crate) fn parted_at(&mut self, at: &KeyPoint) -> Self {
         let right = self.joined.iter().position(|joint| joint.from >= *at);
         let mut behind = self.joined.split_off(right.unwrap_or(self.joined.len()));
-        // the last joint before the split reaches over it
+        // The interval of the last boundary before the split point extends into the right side.
         if let Some(across) = self.joined.last()
             && behind.first().is_none_or(|first| first.from != *at)
         {
@@ -35,7 +36,7 @@ impl MergeRow {
         Self { joined: behind, ..Self::default() }
     }
 
-    /// When the keys around `at` became this range's; 0: they always were.
+    /// The log index at which a merge added the key `at` to this range; 0 if none did.
     fn joined_at(&self, at: &KeyPoint) -> u64 {
         let joint = self.joined.iter().rev().find(|joint| joint.from <= *at);
         joint.map_or(0, |joint| joint.index)
@@ -44,7 +45,7 @@ impl MergeRow {
     fn note_joint(&mut self, from: KeyPoint, index: u64) {
         self.joined.push(JoinedRow { from, index });
         if self.joined.len() > JOINTS_MAX {
-            // by the later of both more is forgotten than need be, and nothing is taken for new
+            // The later index is safe: more results count as forgotten, but no retry counts as new.
             let second = self.joined.remove(1);
             self.joined[0].index = second.index;
         }
@@ -52,25 +53,25 @@ impl MergeRow {
 }
 
 impl Range {
-    /// Whether it has taken keys of others.
+    /// Whether the range has taken over keys in a merge.
     pub fn has_joined(&self) -> bool {
         !self.merges.joined.is_empty()
     }
 
-    /// Whether there is a merge of which the root's directory may not know.
+    /// Whether a merge may still be missing from the root's directory.
     pub fn has_untold_merge(&self) -> bool {
         self.merges.untold.is_some()
     }
 
-    /// Whether a range that has ended may have applied a command, whose result nobody knows then.
+    /// Whether an ended range may have applied this command, in which case its result is unknown.
     pub(crate) fn may_be_of_before(&self, caller: &Caller, op: &RangeOp) -> bool {
         !self.merges.joined.is_empty()
             && op.key().is_some_and(|at| caller.base_index < self.merges.joined_at(at))
     }
 
-    /// From this entry on the range refuses everybody; it has no keys.
+    /// Ends an empty range. From this entry on it has no keys and refuses all requests.
     pub(crate) fn end(&mut self, txn: &mut Txn<'_>, id: RangeId) -> Result<Applied, Stop> {
-        // told twice: a range whose keys this one has
+        // A repeated command can reach the range that has taken over.
         if id != self.descriptor.id || txn.transfer(id)?.is_some() {
             return Ok(Applied::Done);
         }
@@ -129,7 +130,7 @@ impl Range {
         Ok(Applied::Done)
     }
 
-    /// The keys of the right neighbour are this range's, under an epoch above those of both.
+    /// Extends this range over the keys of its right neighbour, with an epoch above those of both.
     pub(crate) fn take_keys(
         &mut self,
         txn: &mut Txn<'_>,
@@ -145,7 +146,8 @@ impl Range {
         if own.epoch != base || own.interval.end.as_ref() != Some(&gone.interval.start) {
             return Err(Refusal::NotNeighbours.into());
         }
-        // rows of before the last split may say something of these very keys; and the root is told in order
+        // Untrimmed rows from the last split may refer to these keys, and the root must learn of
+        // splits and merges in order.
         if !self.splits.is_trimmed_and_told() || self.merges.untold.is_some() {
             return Err(Refusal::Splitting.into());
         }
@@ -166,8 +168,8 @@ impl Range {
         Ok(())
     }
 
-    /// The later of two rows counts. Not a fence where this range has objects of the bucket: it has not been asked yet
-    /// whether the bucket may go, and will be asked for all of its keys.
+    /// Keeps the bucket row with the later epoch. A fence is not inherited while the bucket is in
+    /// use here: the deletion has yet to check this range, and will then check all its keys.
     fn inherit_bucket(&mut self, txn: &mut Txn<'_>, row: &BucketRow) -> Result<(), CatalogError> {
         let mut step = self.step(txn);
         let is_later = step.bucket_row(row.bucket)?.is_none_or(|known| known.epoch < row.epoch);
@@ -189,7 +191,7 @@ impl Range {
     }
 }
 
-/// What keeps a range from ending; `None`: it has no row of an object, and no extent waits for anything.
+/// Why the range cannot end as an empty range; `None` if it can.
 fn in_use(
     txn: &Txn<'_>,
     range: &RangeDescriptor,
@@ -237,9 +239,9 @@ fn in_use(
     Ok(None)
 }
 
-/// Whether a range has a slice of a quota: it would be lost, and the neighbour would take the bucket for one without a limit
-/// (D7). A fence changes nothing of that: the deletion may be taken back. Where the quota was, the root counts nothing; who
-/// has deleted a bucket says so.
+/// Whether the range holds a quota slice. A merge would lose the slice, and the neighbour would
+/// treat the bucket as unlimited (D7). This also applies to a fenced bucket, because the deletion
+/// can be cancelled; the caller ends the quota once it has deleted the bucket.
 fn has_slice(known: &KnownBucket, apply_version: u32) -> bool {
     match apply_version {
         version if version >= ENDED_QUOTAS.ranges => {
@@ -249,7 +251,8 @@ fn has_slice(known: &KnownBucket, apply_version: u32) -> bool {
     }
 }
 
-/// What a range leaves. Told again, it is the same but for the clock: whoever has ended takes in nothing more.
+/// The merge state that an ended range passes to its neighbour. Only its time can differ between
+/// calls, because an ended range accepts no changes.
 fn estate(
     txn: &Txn<'_>,
     range: RangeDescriptor,
@@ -269,7 +272,7 @@ fn estate(
     })
 }
 
-/// How far the merges of a range are, as the rows of a view say.
+/// The progress of the range's merges in a view.
 pub(crate) fn state(
     txn: &Txn<'_>,
     descriptor: &RangeDescriptor,
@@ -285,7 +288,7 @@ pub(crate) fn state(
         Some(why) => Some(why),
         None => (!splits.is_at_rest() || untold.is_some()).then_some(Refusal::Splitting),
     };
-    // Its estate alone would hand over the keys without the rows.
+    // The merge state alone would hand over the keys without the rows.
     let ended = if txn.transfer(id)?.is_some() { None } else { ended };
     let ended = ended.map(|ended| estate(txn, ended, &head, &floor)).transpose()?;
     Ok(MergeState {
@@ -297,19 +300,19 @@ pub(crate) fn state(
     })
 }
 
-/// Where in the node-wide map rows may lie of a range that has ended: nobody's, until its neighbour takes the keys. There are
-/// none, but where this node was behind, or had lost its map.
+/// The spans of the node-wide store that belonged to an ended range. They have no owner until its
+/// neighbour takes the keys, and are empty unless this node was lagging or had lost its store.
 pub fn ended_intervals(ended: &RangeDescriptor) -> Vec<KeySpan> {
     let own = family::OF_RANGES.map(|family| key::range_interval(family, ended.id));
     object_intervals(&ended.interval).into_iter().chain(own).collect()
 }
 
-/// Where the rows of the objects of an interval lie.
+/// The spans of the object rows of an interval.
 pub fn object_intervals(interval: &Interval) -> Vec<KeySpan> {
     family::OF_OBJECTS.map(|family| key::object_interval(family, interval)).to_vec()
 }
 
-/// Whether a row says that its range has taken keys of others; `None`: it is another row.
+/// Whether a range's merge row records that it has taken over keys; `None` for any other row.
 pub fn joined_row(id: RangeId, row: &[u8], value: &[u8]) -> Option<Result<bool, CatalogError>> {
     if row.first() != Some(&family::STATE) || row != key::state(id, MERGE_FIELD) {
         return None;

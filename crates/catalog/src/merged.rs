@@ -1,7 +1,7 @@
-//! All versions of keys as one sequence: by key, then from the newest on. Rows of `c` and `v` are merged.
+//! Merges the rows of `c` and `v` into one sequence of versions: by key, then newest first.
 //!
-//! The place of a version in it never changes, whether its row lies in one family or the other. Only an object of a bucket
-//! that keeps no versions has a later one when its description is replaced.
+//! A version keeps its position when its row moves between the families. The only exception is an
+//! object in an unversioned bucket, which gets a later generation when its description is replaced.
 
 use crate::row::{ObjectRow, VersionRow};
 use crate::txn::{Rows, Txn};
@@ -10,7 +10,8 @@ use ashlar_types::history::Point;
 use ashlar_types::{BucketId, Generation, KeyPoint, ObjectId, decode};
 use std::collections::VecDeque;
 
-/// Rows that are read at once: few at first, because a list with a delimiter goes on elsewhere soon.
+/// The size of the first batch. It is small, because a listing with a delimiter soon seeks
+/// elsewhere.
 const FIRST_ROWS: usize = 4;
 const ROWS_MAX: usize = 256;
 
@@ -18,7 +19,7 @@ type Row = (Vec<u8>, Vec<u8>);
 
 /// The rows of one family.
 pub(crate) struct Cursor {
-    /// Where those begin that were not read; `None`: there are none.
+    /// The start of the unread rows; `None` at the end.
     next: Option<Vec<u8>>,
     end: Option<Vec<u8>>,
     read: VecDeque<Row>,
@@ -57,7 +58,7 @@ impl Cursor {
         Ok(())
     }
 
-    /// Goes on at `from`, which lies behind what was given.
+    /// Continues at `from`, which must follow the rows already returned.
     fn seek(&mut self, from: Option<Vec<u8>>) {
         self.read.clear();
         (self.next, self.ask_for) = (from, FIRST_ROWS);
@@ -83,7 +84,7 @@ impl Cursor {
         }
     }
 
-    /// What tells rows of the same key apart comes last.
+    /// The sort key of the next row. The suffix that orders the rows of one key comes last.
     fn place(&self) -> Option<&[u8]> {
         self.read.front().map(|(row, _)| &row[1..])
     }
@@ -107,29 +108,31 @@ impl Found {
     }
 }
 
-/// See the module.
+/// An iterator over the merged sequence.
 pub(crate) struct Versions<'a, 'v> {
     txn: &'a Txn<'v>,
     currents: Cursor,
     pub(crate) olders: Cursor,
-    /// Of this key, in `c`, only what is older than that, or has this content.
+    /// This key's row in `c` is returned only if it is older than the generation or has the content
+    /// id.
     older_than: Option<(KeyPoint, Generation, Option<ObjectId>)>,
 }
 
 impl<'a, 'v> Versions<'a, 'v> {
-    /// Those in these spans of `c` and `v`.
+    /// The versions in these spans of `c` and `v`.
     pub(crate) fn new(txn: &'a Txn<'v>, currents: KeySpan, olders: KeySpan) -> Self {
         let (currents, olders) = (Cursor::new(currents), Cursor::new(olders));
         Self { txn, currents, olders, older_than: None }
     }
 
-    /// Only what is older than this version of its key, which is the first one: `v` begins behind it already.
+    /// Starts after this version of the first key. The span of `v` must already start after it.
     pub(crate) fn behind(mut self, at: KeyPoint, generation: Generation) -> Self {
         self.older_than = Some((at, generation, None));
         self
     }
 
-    /// From this version on, which is the first one, and has this content: `v` begins with it already.
+    /// Starts at this version of the first key, which has the content `object`. The span of `v`
+    /// must already start at it.
     pub(crate) fn starting_at(
         mut self,
         at: KeyPoint,
@@ -140,7 +143,7 @@ impl<'a, 'v> Versions<'a, 'v> {
         self
     }
 
-    /// Goes on behind all keys that begin so.
+    /// Skips all keys with this prefix.
     pub(crate) fn skip_prefix(&mut self, bucket: BucketId, prefix: &[u8]) {
         let behind = |family| key::successor(&key::point(family, bucket, prefix));
         self.currents.seek(behind(key::family::CURRENT));
@@ -164,7 +167,7 @@ impl<'a, 'v> Versions<'a, 'v> {
                 (None, None) => return Ok(None),
                 (Some(_), None) => true,
                 (None, Some(_)) => false,
-                // the key of a row in `c` is the beginning of those in `v`
+                // A row key in `c` is a prefix of the same object's row keys in `v`.
                 (Some(current), Some(older)) => current < older,
             };
             let cursor = if is_current { &mut self.currents } else { &mut self.olders };

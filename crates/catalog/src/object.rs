@@ -10,7 +10,7 @@ use ashlar_types::{
     Redescribe, Refusal, RequestToken, Versioning, WriteCondition, bug, decode,
 };
 
-/// Whether a condition lets a write pass.
+/// Evaluates the precondition of a write.
 pub(crate) fn judge(
     condition: &WriteCondition,
     current: Option<&ObjectRow>,
@@ -38,7 +38,7 @@ pub(crate) fn is_own_success(
     current.is_some_and(|row| token.is_some() && row.token == token && row.etag == etag)
 }
 
-/// What a write of this object answers.
+/// The result of the write that created this object.
 pub(crate) fn written(row: &ObjectRow, versioning: Versioning) -> Applied {
     let (generation, etag, modified_ms) = (row.generation, row.etag, row.modified_ms);
     let checksums = row.checksums.clone();
@@ -140,7 +140,8 @@ impl Step<'_, '_> {
     ) -> Result<Applied, Stop> {
         let versioning = self.admit(&op.at, op.bucket_epoch)?;
         let Some(mut row) = self.current(&op.at)? else { return Err(Refusal::NoSuchKey.into()) };
-        // a version that is kept is never changed: whoever reads it again learns that, and copies it
+        // A retained version is immutable. After the refusal, the caller reads it again and copies
+        // it.
         let unchanged = if row.generation == op.generation && versioning == Versioning::Off {
             judge(&op.condition, Some(&row))
         } else {

@@ -1,9 +1,11 @@
-//! What a change of the placement groups makes of the cluster map, and whether it may be. What holds for every table is
-//! judged by `ashlar_placement::validate`; here is what depends on the step: nothing is placed on a dead disk.
+//! Validates changes of placement groups and applies them to the cluster map.
+//! `ashlar_placement::validate` checks the invariants of every table; this module checks those of a
+//! single change, such as that nothing is placed on a dead disk.
 //!
-//! A slot moves in two steps. It *begins*: the target is noted beside the home, new shards go there, and the old ones are
-//! copied and verified; then it *switches*: the target is the home. Between the two nothing is dropped (D4). Each step
-//! names the group's epoch that it was decided from, so that what is late, or decided by one who knew less, is refused.
+//! A slot moves in two steps. When the move *begins*, the target is recorded beside the assigned
+//! disk (`home`): new shards go to the target, and existing ones are copied and verified. When it
+//! *switches*, the target becomes the assigned disk. No shard is dropped in between (D4). Each step
+//! carries the group epoch on which it was decided, so a stale step is refused.
 
 use ashlar_types::{
     ClusterMap, DiskId, DiskState, PgId, PlacementDiff, PlacementGroup, Profile, RootRefusal,
@@ -11,7 +13,7 @@ use ashlar_types::{
 };
 use std::collections::BTreeSet;
 
-/// Changes `map`, except for its epoch; gives the groups that changed, or why the change breaks an invariant.
+/// Changes `map`, except for its epoch. Returns the changed groups, or the violated invariant.
 pub(crate) fn place(
     map: &mut ClusterMap,
     diff: &PlacementDiff,
@@ -40,8 +42,8 @@ pub(crate) fn place(
     Ok(changed.iter().filter_map(|id| map.groups.get(id).cloned()).collect())
 }
 
-/// Gives a profile groups, beside those that it has from before, which take extents again. Changes `map`, except for its
-/// epoch; gives the groups that changed, or why the change breaks an invariant.
+/// Adds groups for a profile and reopens its existing ones. Changes `map`, except for its epoch.
+/// Returns the changed groups, or the violated invariant.
 pub(crate) fn open_profile(
     map: &mut ClusterMap,
     profile: Profile,
@@ -89,8 +91,9 @@ fn check_home(map: &ClusterMap, id: DiskId) -> Result<(), String> {
     }
 }
 
-/// A slot begins to move, or moves elsewhere because its target is lost: what only the lost one had is computed anew, as
-/// what a lost home had. Or it stays where it is, for the same reason: a move to its own home takes the move back.
+/// Begins a slot move, or redirects one whose target is lost. Shards that only the lost target had
+/// are rebuilt, as for any lost disk. If the target is lost, a move to the slot's assigned disk
+/// cancels the move.
 pub(crate) fn begin_move(map: &ClusterMap, step: &SlotMove) -> Result<PlacementGroup, RootRefusal> {
     let bad = RootRefusal::BadPlacement;
     match map.disks.get(&step.to).map(|disk| disk.state) {
@@ -122,8 +125,9 @@ fn is_taken_back(map: &ClusterMap, group: &PlacementGroup, step: &SlotMove) -> b
     home == Some(&step.to) && group.moving.is_some_and(is_moving)
 }
 
-/// A slot that moves goes elsewhere although its target is not lost: that takes nothing more, and its node asks for this.
-/// What it had is at `step.to`, and it takes no more of the slot until this is judged. A later start of the node may (D4).
+/// Redirects a move at the request of the target's node, when the target is not lost but accepts no
+/// more shards. The node has copied the target's shards to `step.to`, and accepts none for the slot
+/// until this is decided. A restarted node might, so the incarnation must match (D4).
 pub(crate) fn turn_move(
     map: &ClusterMap,
     step: &SlotMove,
@@ -148,7 +152,7 @@ pub(crate) fn turn_move(
     Ok(change(known, |group| group.moving = Some((step.slot, step.to))))
 }
 
-/// The target of a move is the slot's home from now on.
+/// Makes the target of a move the slot's assigned disk.
 pub(crate) fn switch(map: &ClusterMap, step: &SlotMove) -> Result<PlacementGroup, RootRefusal> {
     let known = judged_by_epoch(map, step)?;
     if known.moving != Some((step.slot, step.to)) {

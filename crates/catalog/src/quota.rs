@@ -1,8 +1,8 @@
-//! Slices of quotas: how many bytes a bucket may have in this range (`docs/adr/0027`).
+//! Quota slices: how many bytes a bucket may have in this range (`docs/adr/0027`).
 //!
-//! Invariant (D7): what a bucket has here, parts of its open uploads included, is no more than its slice. A write that would
-//! break that is refused and not remembered: whoever sent it gets a grant, and sends it again. Where a bucket never had a
-//! quota its row has no slice, and nothing here costs anything.
+//! Invariant (D7): a bucket's usage here, including the parts of open uploads, does not exceed its
+//! slice. A write that would exceed it is refused and its result is not remembered, so the sender
+//! can obtain a grant and retry. A bucket that never had a quota has no slice and pays nothing.
 
 use crate::row::{KnownBucket, ObjectRow, Prepared, Slice, UsageRow, VersionRow};
 use crate::step::{Step, Stop};
@@ -14,7 +14,7 @@ use ashlar_types::{
 };
 
 impl Step<'_, '_> {
-    /// Judges whether a bucket may grow by what `new` bytes are more than the `old` ones whose place they take.
+    /// Checks that the slice allows replacing `old` bytes with `new` bytes.
     pub(crate) fn judge_growth(
         &self,
         bucket: BucketId,
@@ -31,7 +31,7 @@ impl Step<'_, '_> {
         Err(Refusal::NoRoom { growth, lacking: needed.saturating_sub(held) }.into())
     }
 
-    /// The bytes that a new object gives free. Asked only where there is a limit.
+    /// The bytes that a new object frees. Computed only if there is a limit.
     pub(crate) fn replaced_bytes(
         &self,
         at: &KeyPoint,
@@ -54,7 +54,8 @@ impl Step<'_, '_> {
         }
     }
 
-    /// A step that was done is answered as it was then, also by what has been parted from the range that did it.
+    /// Applies a quota step. A repeated step gets its original result, also from a range that has
+    /// since been split off.
     pub(crate) fn change_slice(&mut self, step: &SliceStep) -> Result<Applied, Stop> {
         if !self.interval.contains(&step.at) {
             return Err(Refusal::OutsideRange.into());
@@ -82,7 +83,8 @@ impl Step<'_, '_> {
         let held = known.slice.and_then(|slice| slice.bytes);
         let (bytes, asks) = match (step.change, held) {
             (SliceChange::Grant(more), Some(held)) => (Some(held.saturating_add(more)), false),
-            // no range is granted anything before it has a slice: it would say so, and ask
+            // A range without a slice gets no grant yet. It starts with its usage and must request
+            // more.
             (SliceChange::Grant(_) | SliceChange::Recall, _) => {
                 (Some(self.usage(bucket)?.used()), true)
             }
@@ -95,8 +97,9 @@ impl Step<'_, '_> {
     }
 }
 
-/// A bucket that has keys on both sides of a split: each side keeps what it uses of the slice, and half of what is idle. The
-/// sum stays. The right side's row is a copy of the left one's until then.
+/// Divides the slice of a bucket that has keys on both sides of a split. Each side gets its usage
+/// plus half of the unused bytes, so the sum is unchanged. Until now the right side's row was a
+/// copy of the left's.
 pub(crate) fn divide_slice(
     txn: &mut Txn<'_>,
     prepared: &mut Prepared,

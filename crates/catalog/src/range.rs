@@ -1,8 +1,9 @@
-//! A range: its head in memory, and how an entry is applied.
+//! A data range: its in-memory head, and the application of log entries.
 //!
-//! Per command: is the session refused, is the result remembered, are the extents its own, then the operation; its
-//! result is stored. Errors that a caller retries under the same seq (`BucketEpoch`, `Frozen`, `NoRoom`, `OutsideRange`,
-//! `RequesterRequired`) are not stored, and their extents are not freed, because the retry refers to them again.
+//! For each command, apply checks for a fenced session, a remembered result and the ownership of
+//! the extents. It then runs the operation and stores the result. Errors that a caller retries
+//! under the same seq (`BucketEpoch`, `Frozen`, `NoRoom`, `OutsideRange`, `RequesterRequired`) are
+//! not stored, and their extents are not freed, because the retry refers to them again.
 
 use crate::key::{self, family};
 use crate::restored::Restoration;
@@ -37,37 +38,37 @@ pub struct Range {
     pub(crate) head: HeadRow,
     pub(crate) splits: SplitRow,
     pub(crate) merges: MergeRow,
-    /// Of the entry that is being applied.
+    /// Work deferred to the end of the current entry.
     pub(crate) at_end: AtEnd,
     pub(crate) retry: RetryTable,
     hash: u128,
-    /// The newest version of apply that is known here.
+    /// The newest apply version that this binary supports.
     known: u32,
 }
 
-/// What an entry came to.
+/// The result of applying an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppliedEntry {
     /// An outcome for each command.
     pub outcomes: Vec<Outcome>,
-    /// The rows to write, in one batch with whatever the caller keeps under [`crate::system_key`].
+    /// The rows to write, in one batch with the caller's rows under [`crate::system_key`].
     pub writes: Writes,
-    /// A range that this entry has made of the right side. Its rows are among those to write; that it exists has to be
-    /// on stable storage before them.
+    /// The range that this entry split off. Its existence must be durable before `writes`, which
+    /// includes its rows.
     pub child: Option<RangeDescriptor>,
-    /// A range that has ended, whose keys are this one's from this entry on. What this node may still have in the map of
-    /// it ([`crate::ended_intervals`]) has to be removed before the rows are written.
+    /// The ended range whose keys this entry took over. Its leftover rows on this node
+    /// ([`crate::ended_intervals`]) must be removed before `writes` is written.
     pub joined: Option<RangeDescriptor>,
 }
 
 impl Range {
-    /// A new, empty range, and the rows that make it. It begins by the first version, for ever: who replays its log with a
-    /// later binary begins with the same state.
+    /// A new, empty range and its initial rows. It always starts at the first apply version, so
+    /// that a later binary replays its log from the same state.
     pub fn create(descriptor: &RangeDescriptor) -> (Self, Writes) {
         Self::create_by(descriptor, ApplyVersions::FIRST.ranges)
     }
 
-    /// As `create`, by another version: where a test stands for a cluster of long ago.
+    /// Like `create`, with a given apply version. Tests use it to model an old cluster.
     pub fn create_by(descriptor: &RangeDescriptor, apply_version: u32) -> (Self, Writes) {
         let head = HeadRow {
             generation: Generation(0),
@@ -92,12 +93,12 @@ impl Range {
         (range, writes)
     }
 
-    /// The range as its rows in `view` say; `None`: it has none there.
+    /// Loads the range from `view`; `None` if it has no rows there.
     pub fn load(view: &dyn View, id: RangeId) -> Result<Option<Self>, CatalogError> {
         Self::load_knowing(view, id, KNOWN_VERSIONS.ranges)
     }
 
-    /// As `load`, by a binary that knows versions up to `known`.
+    /// Like `load`, as a binary that supports apply versions up to `known`.
     pub fn load_knowing(
         view: &dyn View,
         id: RangeId,
@@ -117,7 +118,7 @@ impl Range {
         range.knowing(known).map(Some)
     }
 
-    /// The same, applied by a binary that knows versions up to `known`.
+    /// Limits the supported apply versions to `known`.
     pub fn knowing(mut self, known: u32) -> Result<Self, CatalogError> {
         self.known = known;
         match self.head.apply_version {
@@ -126,8 +127,8 @@ impl Range {
         }
     }
 
-    /// Applies one entry. `members_change`: the range's members are between two configurations, as every replica knows
-    /// them at this entry. After an error this value is to be dropped.
+    /// Applies one entry. `members_change` is true if a membership change is in progress at this
+    /// entry, on which all replicas agree. Drop the range after an error.
     pub fn apply(
         &mut self,
         view: &dyn View,
@@ -141,7 +142,7 @@ impl Range {
         let mut outcomes = Vec::with_capacity(batch.commands.len());
         for command in &batch.commands {
             let is_old = batch.epoch < self.descriptor.epoch && !bug!("write-outside-of-the-range");
-            // of one that has ended nothing changes any more
+            // An ended range is immutable.
             let has_ended = self.merges.ended.is_some()
                 && !matches!(command.op, RangeOp::End(_) | RangeOp::EndWithRows(_));
             let outcome = if is_old || has_ended {
@@ -183,7 +184,7 @@ impl Range {
         Ok(AppliedEntry { outcomes, writes, child, joined })
     }
 
-    /// Goes on from a backup, in a view of which no rows of objects are needed.
+    /// Restores the range from a metadata backup. The view need not contain object rows.
     pub(crate) fn restore(
         &mut self,
         view: &dyn View,
@@ -224,7 +225,7 @@ impl Range {
         }
     }
 
-    /// The range as the entries applied so far have made it: what it was founded with says less.
+    /// The current descriptor, which may differ from the one that the range was created with.
     pub fn descriptor(&self) -> &RangeDescriptor {
         &self.descriptor
     }
@@ -239,18 +240,18 @@ impl Range {
         self.head.generation
     }
 
-    /// The latest time that an entry has said, in milliseconds since 1970.
+    /// The latest time in any applied entry, in milliseconds since 1970.
     pub fn time_ms(&self) -> u64 {
         self.head.time_ms
     }
 
-    /// From which time on an entry removes something that has expired, whatever else it is for; `u64::MAX`: nothing expires.
-    /// 0: it aborts uploads that a deleted bucket has left, and no clock is waited for.
+    /// The time from which any entry also removes expired rows. `u64::MAX` if nothing expires; 0
+    /// while the uploads of a deleted bucket are being aborted.
     pub fn next_expiry_ms(&self) -> u64 {
         if self.head.sweeping.is_empty() { self.head.next_expiry_ms } else { 0 }
     }
 
-    /// The version by which it applies.
+    /// The current apply version.
     pub fn apply_version(&self) -> u32 {
         self.head.apply_version
     }
@@ -308,7 +309,7 @@ impl Range {
         Ok(outcome)
     }
 
-    /// Applies an operation that has not been here before.
+    /// Applies an operation that is not a retry.
     fn judged(
         &mut self,
         txn: &mut Txn<'_>,
@@ -408,8 +409,9 @@ impl Range {
         }
     }
 
-    /// That nothing names them is what the audit has seen, in every range, after each had refused their sessions for
-    /// ever. That refusal is judged here again; so is the one way of being named that is found by an extent's id.
+    /// Queues orphaned extents for deletion. The audit found them unreferenced in every range,
+    /// after each range had permanently fenced their sessions. This rechecks the fence, and the
+    /// repair index, which is the only reference that can be looked up by extent id.
     fn queue_orphans(&mut self, txn: &mut Txn<'_>, orphans: &[Orphan]) -> Result<Applied, Stop> {
         let (range, retry) = (self.descriptor.id, &self.retry);
         if !orphans.iter().all(|orphan| retry.is_fenced(orphan.id.session)) {
@@ -431,7 +433,7 @@ impl Range {
         Ok(Applied::Done)
     }
 
-    /// That this runs at all means that the log has not seen the abandoned command: it shares its seq.
+    /// Shares the seq of the abandoned command, so it runs only if that command was never applied.
     fn abandon(
         &mut self,
         txn: &mut Txn<'_>,
@@ -454,7 +456,7 @@ impl Range {
         }
     }
 
-    /// A version that this binary lacks stops the replica: others will apply by it.
+    /// An unsupported version stops this replica, because the other replicas will apply by it.
     fn raise_apply_version(&mut self, txn: &mut Txn<'_>, version: u32) -> Result<Applied, Stop> {
         if version > self.known {
             let (found, known) = (version, self.known);
@@ -468,12 +470,12 @@ impl Range {
         Ok(Applied::Done)
     }
 
-    /// Removes rows whose time has come.
+    /// Removes expired rows.
     fn expire(&mut self, txn: &mut Txn<'_>) -> Result<(), CatalogError> {
         if self.head.time_ms < self.head.next_expiry_ms {
             return Ok(());
         }
-        // none expires before the next one: an engine may step over what is left of all those that have
+        // Nothing expires earlier, and starting here skips the tombstones of removed rows.
         let from = key::expiry(self.descriptor.id, self.head.next_expiry_ms, &[]);
         let (_, to) = key::range_interval(family::EXPIRY, self.descriptor.id);
         self.head.next_expiry_ms = u64::MAX;
@@ -488,12 +490,13 @@ impl Range {
                 break;
             }
             self.head.next_expiry_ms = at_ms;
-            // behind a split this may be another range's row, which has a copy of this one
+            // After a split the row may belong to the other side, which has a copy of this expiry
+            // row.
             if is_of(&self.descriptor.interval, expired) {
                 if expired.first() == Some(&family::PART) {
                     let left = self.step(txn).free_more_parts(expired, &value)?;
                     match left {
-                        // the next entry's
+                        // The next entry continues.
                         Some(left) => txn.put_bytes(row, left),
                         None => txn.remove(row),
                     }
@@ -507,7 +510,7 @@ impl Range {
     }
 }
 
-/// What a resend is answered. An abandoned command is refused; abandoning it again is done already.
+/// The response to a retry. An abandoned command is refused, and a repeated abandon succeeds.
 fn recalled(op: &RangeOp, outcome: Outcome) -> Outcome {
     match (op, &outcome) {
         (RangeOp::Abandon(_), Outcome::Refused(Refusal::Abandoned)) => {
@@ -517,12 +520,12 @@ fn recalled(op: &RangeOp, outcome: Outcome) -> Outcome {
     }
 }
 
-/// Whether a caller gets no second chance under this seq.
+/// Whether the outcome is final, so that the caller cannot retry under the same seq.
 fn is_final(outcome: &Outcome) -> bool {
     !matches!(outcome, Outcome::Refused(refusal) if refusal.class() == RefusalClass::Retryable)
 }
 
-/// What is known of an extent without a record: enough to find its shards.
+/// Describes an orphan well enough to locate its shards.
 fn as_extent(orphan: &Orphan) -> Extent {
     Extent {
         id: orphan.id,
@@ -536,13 +539,13 @@ fn as_extent(orphan: &Orphan) -> Extent {
     }
 }
 
-/// Takes the rows of a range's head out of those that are to be written: it begins with others.
+/// Removes a range's head rows from `writes`, because it starts with different ones.
 pub fn leave_out(writes: &mut Writes, id: RangeId) {
     let head = key::of_range(family::STATE, id);
     writes.0.retain(|row, _| !row.starts_with(&head));
 }
 
-/// What a row says that a range is; `None`: it is another row.
+/// Decodes a range's descriptor row; `None` for any other row.
 pub fn descriptor_row(
     id: RangeId,
     row: &[u8],
@@ -554,7 +557,7 @@ pub fn descriptor_row(
     Some(decode(value).map(|DescriptorRow(descriptor)| descriptor).map_err(CatalogError::from))
 }
 
-/// The range as the rows of a view say: its epoch and its interval at that moment. `None`: it has no rows there.
+/// The range's descriptor in a view; `None` if it has no rows there.
 pub fn descriptor_in(
     view: &dyn View,
     id: RangeId,
@@ -563,7 +566,7 @@ pub fn descriptor_in(
     Ok(row.map(|DescriptorRow(descriptor)| descriptor))
 }
 
-/// The rows of a head, and the state hash with them; `others`: the sum over all other rows.
+/// The head rows and the resulting state hash. `others` is the hash sum of all other rows.
 pub(crate) fn head_rows(
     descriptor: &RangeDescriptor,
     head: &HeadRow,
@@ -586,8 +589,8 @@ pub(crate) fn head_rows(
     (hash, writes)
 }
 
-/// The intervals of the node-wide map that a range owns in a view, in key order: what a snapshot holds. The replica's own
-/// rows ([`crate::system_key`]) are not among them.
+/// The spans of the node-wide store that a range owns in a view, in key order. They form its Raft
+/// snapshot, and exclude replica-local rows ([`crate::system_key`]).
 pub fn owned_intervals(
     view: &dyn View,
     descriptor: &RangeDescriptor,
@@ -602,12 +605,13 @@ pub fn owned_intervals(
     Ok(intervals)
 }
 
-/// Whether a key may lie in it: not in those of a range that has ended.
+/// Whether the span can contain a key. Those of an ended range cannot.
 fn has_room((from, to): &KeySpan) -> bool {
     to.as_ref().is_none_or(|to| from < to)
 }
 
-/// Where what a range keeps for the right side of a prepared split lies: it is the range's own until the split.
+/// The spans of the rows kept for the right side of a prepared split. The parent owns them until
+/// the split.
 fn unborn_intervals(view: &dyn View, id: RangeId) -> Result<Vec<KeySpan>, CatalogError> {
     let splits: Option<SplitRow> = Txn::new(view).get(&key::state(id, SPLIT_FIELD))?;
     let Some(prepared) = splits.and_then(|splits| splits.prepared) else { return Ok(Vec::new()) };
@@ -617,11 +621,12 @@ fn unborn_intervals(view: &dyn View, id: RangeId) -> Result<Vec<KeySpan>, Catalo
     Ok(families.map(|&family| key::range_interval(family, child)).collect())
 }
 
-/// What is to be removed of a range whose rows are replaced: where its rows may lie, without the objects that the view
-/// gives to a range of a later epoch. One that is behind its split still claims what is its child's by now; of two claims
-/// the later one counts.
+/// The spans to clear before a range's rows are replaced. They exclude objects that the view
+/// assigns to a range with a later epoch, because a replica that has not applied its split still
+/// claims its child's keys.
 ///
-/// In the order of removal: the row that says the interval goes last, so that a removal that was cut short is repeated.
+/// They are in removal order. The descriptor row comes last, so that an interrupted removal can be
+/// repeated.
 pub fn removable_intervals(
     view: &dyn View,
     descriptor: &RangeDescriptor,
@@ -652,7 +657,7 @@ fn descriptors_in(view: &dyn View) -> Result<Vec<RangeDescriptor>, CatalogError>
     .collect()
 }
 
-/// Visits every row of a range in key order: what a snapshot file holds.
+/// Visits every row of a range in key order, for a Raft snapshot.
 pub fn export(
     view: &dyn View,
     descriptor: &RangeDescriptor,

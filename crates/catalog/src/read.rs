@@ -27,7 +27,7 @@ use ashlar_types::{
 };
 use std::ops::ControlFlow;
 
-/// Margins of repair rows, to find one by its extent: no profile has more parity.
+/// The highest fault tolerance to try when looking up a repair row. No profile has more parity.
 const MARGIN_MAX: u8 = 32;
 
 /// Why a read has no answer.
@@ -49,8 +49,8 @@ impl<E: Into<CatalogError>> From<E> for Stop {
     }
 }
 
-/// A range as one view has it. Whatever a read is judged by, the epoch and the interval too, is of the view that it reads
-/// (R11): the head of the range that applies may be further by then.
+/// Reads a range from one view. The epoch and interval are also checked against that view (R11),
+/// because the range's in-memory head may be newer.
 pub struct RangeReader<'a> {
     descriptor: RangeDescriptor,
     view: Source<'a>,
@@ -84,8 +84,9 @@ impl<'a> RangeReader<'a> {
         }
     }
 
-    /// What came of a write that was done before (C7); `None`: it may be new. It was done under the same number, or as the same
-    /// request of a client and under another one: then nothing has judged what this command names, and the reply's index is 0.
+    /// The result of a write that was already applied (C7); `None` if it may be new. The write is
+    /// recognised by its seq, or by its client request under another seq. In the second case the
+    /// content of this command was never processed, and the reply's index is 0.
     pub fn recall(&self, command: &Command) -> Result<Option<CommandReply>, CatalogError> {
         if let Some(caller) = &command.caller {
             let row = key::result(self.id(), caller.session, caller.seq);
@@ -100,7 +101,7 @@ impl<'a> RangeReader<'a> {
             RangeOp::ChangeAttribute(op) | RangeOp::ChangeRetention(op, _) => {
                 return self.recall_attribute(op);
             }
-            // no other write says whose request it is
+            // No other write carries a request token.
             _ => return Ok(None),
         };
         let is_own = |row: &ObjectRow| {
@@ -144,13 +145,14 @@ impl<'a> RangeReader<'a> {
         }))
     }
 
-    /// No part says whose request it is. But where an open upload has the same bytes under this number, nothing else would come of
-    /// the command. The generation is that of the upload: parts keep none.
+    /// Parts carry no request token, but the command has no effect if the open upload has the same
+    /// bytes under this part number. The result has the upload's generation, because parts have
+    /// none.
     fn recall_part(&self, op: &PutPart) -> Result<Option<CommandReply>, CatalogError> {
         if self.inside(&op.at).is_err() {
             return Ok(None);
         }
-        // what is left of one that has ended is only to be freed
+        // The parts of an ended upload are only waiting to be freed.
         let state: Option<UploadStateRow> = self.txn.get(&key::upload_state(&op.at, op.upload))?;
         let Some((generation, _)) = state.and_then(|state| state.open()) else { return Ok(None) };
         let row: Option<PartRow> = self.txn.get(&key::part(&op.at, op.upload, op.number))?;
@@ -382,7 +384,7 @@ impl<'a> RangeReader<'a> {
         self.descriptor.id
     }
 
-    /// As the view has it: what answers reads keeps no head of its own.
+    /// The head row in the view. A reader has no in-memory head.
     fn head(&self) -> Result<HeadRow, CatalogError> {
         let head: Option<HeadRow> = self.txn.get(&key::state(self.id(), HEAD_FIELD))?;
         head.ok_or(CatalogError::Inconsistent("a range state row is missing"))
@@ -472,7 +474,7 @@ impl<'a> RangeReader<'a> {
         Ok((ObjectAnswer { record, version, from, to, pieces, revision, attributes }, stored))
     }
 
-    /// A version that is an object; `None`: the newest.
+    /// The object of a version, or of the newest one if `version` is `None`.
     fn version_row(&self, at: &KeyPoint, version: Option<VersionName>) -> Result<ObjectRow, Stop> {
         match self.txn.version(at, version)? {
             Some(VersionRow::Object(row)) => Ok(row),
@@ -634,8 +636,8 @@ impl<'a> RangeReader<'a> {
         Ok(crate::search::page(&walk, query)?)
     }
 
-    /// An upload that has ended since cannot tell how old it was: then the uploads of its key are given again from the
-    /// first, because repeating is better than skipping.
+    /// Lists uploads. If the marker's upload has ended, its position is unknown. The listing then
+    /// restarts at the key's first upload, because repeating is better than skipping.
     fn uploads(
         &self,
         walk: &Walk<'_>,
@@ -744,8 +746,8 @@ impl<'a> RangeReader<'a> {
         Ok(RangeAnswer::Garbage { extents, generation: self.head()?.generation, more })
     }
 
-    /// What is behind a split is here for a while yet, and the other's business: it is passed over, and does not count.
-    /// So wherever there are more, there is a last entry to go on behind.
+    /// Lists the repair index. Untrimmed rows of the other side of a split are skipped and do not
+    /// count towards the limit, so a truncated page always has a last entry to continue from.
     fn missing(&self, behind: Option<Vec<u8>>, limit: u32) -> Result<RangeAnswer, Stop> {
         let limit = limit.clamp(1, PAGE_ENTRIES_MAX) as usize;
         let (from, to) = self.span_behind(family::REPAIR, behind);
@@ -781,8 +783,8 @@ impl<'a> RangeReader<'a> {
         })
     }
 
-    /// All objects of the range, as their buckets' usage says. It is asked often, and the buckets may be many: their rows
-    /// are only visited.
+    /// The range's object count, from its usage rows. It is requested often and there may be many
+    /// buckets, so the rows are not collected.
     fn count_objects(&self) -> Result<u64, CatalogError> {
         let (from, to) = key::range_interval(family::USAGE, self.id());
         let (mut objects, mut unread) = (0_u64, Ok(()));
@@ -812,7 +814,7 @@ impl<'a> RangeReader<'a> {
         Ok(shares)
     }
 
-    /// What a row of usage counts, unless its bucket is the other side's of a split.
+    /// The object count in a usage row; 0 if a split gave the bucket to the other side.
     fn objects_of(&self, row: &[u8], value: &[u8]) -> Result<u64, CatalogError> {
         let bucket = row.get(9..).and_then(key::read_u64).map(BucketId);
         let bucket = bucket.ok_or(CatalogError::Inconsistent("malformed key in a usage row"))?;
@@ -820,7 +822,8 @@ impl<'a> RangeReader<'a> {
         if is_here { Ok(decode::<UsageRow>(value)?.objects) } else { Ok(0) }
     }
 
-    /// Visits half of the versions of all keys. One key is never parted, so the first one is no place to split.
+    /// Finds a split point by visiting half of all versions. A key is never divided, so the first
+    /// key cannot be the split point.
     fn middle(&self) -> Result<Option<KeyPoint>, CatalogError> {
         let half = self.count_objects()? / 2;
         let span = |family| key::object_interval(family, &self.descriptor.interval);
@@ -830,7 +833,7 @@ impl<'a> RangeReader<'a> {
             let from = key::successor(&key::of_key(family, &first));
             (from.unwrap_or_default(), span(family).1)
         };
-        // asked again and again where there is nothing else
+        // Avoids repeating a long scan of a range that has only one key.
         let mut others = Entries::within(&self.txn, behind);
         if others.next()?.is_none() {
             return Ok(None);
@@ -845,7 +848,7 @@ impl<'a> RangeReader<'a> {
         Ok(None)
     }
 
-    /// Where the rows of a family that is keyed by the range lie, from the first one behind `behind`.
+    /// The span of a range family's rows after `behind`.
     fn span_behind(&self, family: u8, behind: Option<Vec<u8>>) -> KeySpan {
         let (start, end) = key::range_interval(family, self.id());
         let from = behind.map_or(start, |mut row| {
@@ -855,7 +858,7 @@ impl<'a> RangeReader<'a> {
         (from, end)
     }
 
-    /// The repair row of an extent. If it is gone meanwhile, the walk begins again.
+    /// The repair row of an extent. If the row is gone, the scan restarts.
     fn repair_row(&self, extent: ExtentId) -> Result<Option<Vec<u8>>, CatalogError> {
         for margin in 0..=MARGIN_MAX {
             let row = key::repair(self.id(), margin, extent);
@@ -892,7 +895,7 @@ fn upload_answer(
     RangeAnswer::UploadWith { record: Box::new(record), parts, more, completed, attributes }
 }
 
-/// The bytes of a span: first, and first behind.
+/// Resolves a span to its start offset and exclusive end offset.
 fn resolve(span: Span, row: &ObjectRow, parts: &PartWindow) -> Result<(u64, u64), QueryRefusal> {
     let size = row.size;
     let outside = QueryRefusal::SpanOutside { size };

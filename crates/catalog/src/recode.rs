@@ -1,9 +1,9 @@
-//! Re-encoding: the content of an extent, written again under another code, takes the extent's place where it is named.
+//! Re-encoding: replaces an extent with a copy of its content under another erasure code.
 //!
-//! It is a compare-and-set. The copy was read and verified before it was proposed, so its length and checksum are those
-//! of the extent; what was written or deleted at that place meanwhile wins, and the copy becomes garbage like the
-//! content of any refused command. Readers of the extent that leaves are waited for by the gc queue, as after an
-//! overwrite; nothing that a client sees of the object changes (C1, C5, D4).
+//! This is a compare-and-set. The copy was verified before it was proposed, so it has the extent's
+//! length and checksum. A concurrent write or delete wins, and the copy becomes garbage like the
+//! content of any refused command. The gc queue waits for readers of the old extent, as after an
+//! overwrite. Clients see no change (C1, C5, D4).
 
 use crate::change::Edit;
 use crate::step::{Step, Stop};
@@ -18,7 +18,7 @@ impl Step<'_, '_> {
         if self.named(&op.owner, op.extent.id)?.as_ref() != Some(&op.extent) {
             return Err(Refusal::ExtentChanged.into());
         }
-        // whoever reads has seen a lesser one: the gc queue goes by that
+        // The gc queue relies on readers of the old extent having seen a lower generation.
         self.next_generation();
         self.rename(&op.owner, op.extent.id, copy, Edit::Recode)?;
         self.discard(&op.extent);
@@ -28,7 +28,7 @@ impl Step<'_, '_> {
     }
 }
 
-/// The one extent that is to take the place, where it can be a copy of the other.
+/// The single replacement extent, if it can be a copy of the original.
 fn copy_of(op: &Recode) -> Option<&Extent> {
     let [copy] = &op.content.extents[..] else { return None };
     let same = (copy.length, copy.crc64) == (op.extent.length, op.extent.crc64);

@@ -1,5 +1,5 @@
-//! A range counted anew. Its sums, the state hash and the usage of buckets, are kept up by difference on the way of apply;
-//! a row that was changed past it, or never, shows only where every row is visited (R4, D7).
+//! Recomputes a range's state hash and bucket usage. Apply maintains both incrementally, so only a
+//! full scan detects a row that was changed outside apply or missed an update (R4, D7).
 
 use crate::key::{self, family};
 use crate::range::HASH_FIELD;
@@ -10,16 +10,16 @@ use crate::{CatalogError, View, descriptor_in, export, root_export};
 use ashlar_types::{BucketId, RangeId, WrongUsage, decode};
 use std::collections::BTreeMap;
 
-/// What a visit of every row of a range has found.
+/// The result of a full scan of a range.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Recount {
     /// How many rows there are.
     pub rows: u64,
-    /// The state hash, as it is kept up.
+    /// The stored state hash.
     pub told: u128,
     /// The sum over the rows.
     pub counted: u128,
-    /// Where usage is not the sum of the objects.
+    /// The buckets whose stored usage differs from the sum of their objects.
     pub usage: Vec<WrongUsage>,
 }
 
@@ -27,16 +27,16 @@ pub struct Recount {
 type Sums = BTreeMap<BucketId, (u64, u64)>;
 
 impl Recount {
-    /// Whether all sums are those of the rows.
+    /// Whether all stored sums match the rows.
     pub fn is_right(&self) -> bool {
         self.told == self.counted && self.usage.is_empty()
     }
 }
 
-/// Visits every row of a range in a view. `None`: it has none there.
+/// Scans every row of a range in a view; `None` if it has no rows there.
 ///
-/// One that cannot be read counts for the sum as any other. If that is not what it should be, the row has rotted, and the sums say
-/// so. It is an error only where the sum is right: then it was written like this, on every replica.
+/// An undecodable row is hashed like any other, so local corruption shows as a hash mismatch. It is
+/// an error only if the hash matches, because the row was then written that way on every replica.
 pub fn recount(view: &dyn View, id: RangeId) -> Result<Option<Recount>, CatalogError> {
     let Some(descriptor) = descriptor_in(view, id)? else { return Ok(None) };
     let (told, counted) = (Sums::new(), Sums::new());
@@ -47,12 +47,12 @@ pub fn recount(view: &dyn View, id: RangeId) -> Result<Option<Recount>, CatalogE
             failed.get_or_insert(error);
         }
     })?;
-    // the row that has the hash may have rotted, too
+    // The hash row can be corrupt too.
     let (told, sum) = (rows.sum.told.unwrap_or_default(), rows.sum.counted);
     if let Some(error) = failed.filter(|_| told == sum) {
         return Err(error);
     }
-    // rows of buckets that a split has given away stay for a while, and say nothing
+    // Ignore untrimmed rows of buckets that a split gave to the other side.
     rows.told.retain(|bucket, _| descriptor.interval.overlaps_bucket(*bucket));
     let buckets = rows.told.keys().chain(rows.counted.keys()).copied();
     let differs = |bucket: BucketId| {
@@ -64,7 +64,7 @@ pub fn recount(view: &dyn View, id: RangeId) -> Result<Option<Recount>, CatalogE
     Ok(Some(Recount { rows: rows.rows, told, counted: sum, usage: usage.into_values().collect() }))
 }
 
-/// Visits every row of the root in a view. `None`: it has none there.
+/// Scans every row of the root in a view; `None` if it has no rows there.
 pub fn recount_root(view: &dyn View) -> Result<Option<Recount>, CatalogError> {
     let mut sum = RowSum::of(RangeId::ROOT);
     let (mut rows, mut failed) = (0, None);
@@ -81,17 +81,17 @@ pub fn recount_root(view: &dyn View) -> Result<Option<Recount>, CatalogError> {
     Ok(sum.told.map(|told| Recount { rows, told, counted: sum.counted, usage }))
 }
 
-/// The sum over the rows of a range, and what its row of the state hash says, whichever way they come.
+/// Compares the hash sum of a range's rows, added in any order, with its stored state hash.
 #[derive(Debug)]
 pub struct RowSum {
-    /// The key of the row that is not under the sum.
+    /// The key of the hash row, which the sum excludes.
     own: Vec<u8>,
     told: Option<u128>,
     counted: u128,
 }
 
 impl RowSum {
-    /// Of no rows yet.
+    /// An empty sum.
     pub fn of(range: RangeId) -> Self {
         let own = match range {
             RangeId::ROOT => root_hash_key(),
@@ -110,7 +110,7 @@ impl RowSum {
         Ok(())
     }
 
-    /// Whether the rows are those of the state hash. Where nothing was applied there is neither.
+    /// Whether the rows match the stored hash. A range that has applied nothing has neither.
     pub fn is_right(&self) -> bool {
         self.told.unwrap_or_default() == self.counted
     }
@@ -121,9 +121,9 @@ struct Rows {
     id: RangeId,
     rows: u64,
     sum: RowSum,
-    /// As usage rows say.
+    /// From the usage rows.
     told: Sums,
-    /// Of the objects themselves.
+    /// From the object rows.
     counted: Sums,
 }
 
@@ -137,7 +137,7 @@ impl Rows {
         if found != UsageRow::default() {
             let bucket = number(1).ok_or_else(malformed)?;
             let (objects, bytes) = self.counted.entry(bucket).or_default();
-            // a row that has rotted may say any number
+            // A corrupt row can contain any number.
             *objects = objects.saturating_add(found.objects);
             *bytes = bytes.saturating_add(found.used());
         } else if row.starts_with(&key::of_range(family::USAGE, self.id)) {

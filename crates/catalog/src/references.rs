@@ -26,7 +26,8 @@ type Row = (Vec<u8>, Vec<u8>);
 /// In a position, stands for the end of a version. No part has this number.
 const ALL_PARTS: u16 = u16::MAX;
 
-/// A page of what a range names, behind a position, of about so many extents. `version`: by which the range applies.
+/// A page of the range's references after a position, limited to about the given number of extents.
+/// `version` is the range's apply version.
 pub(crate) fn page(
     txn: &Txn<'_>,
     range: &RangeDescriptor,
@@ -60,10 +61,10 @@ pub(crate) fn page(
 struct Page<'a, 'v> {
     txn: &'a Txn<'v>,
     range: &'a RangeDescriptor,
-    /// Whether places are told by version, so that an object that becomes an older one is not met twice. Releases of
-    /// before that do not know such a place.
+    /// Whether positions identify versions, so that an object that becomes noncurrent is not listed
+    /// twice. Older releases cannot decode such positions.
     has_versions: bool,
-    /// How much more is to be given: an entry counts as one, and one for each extent.
+    /// The remaining budget of the page. An entry costs one, plus one for each extent.
     room: usize,
     entries: Vec<InventoryEntry>,
 }
@@ -74,14 +75,14 @@ impl<'a, 'v> Page<'a, 'v> {
         self.entries.push(entry);
     }
 
-    /// Rows of a family at and behind `from`: one more than may be given.
+    /// The rows of a family from `from` on, up to one more than the budget.
     fn rows_from(&self, family: u8, from: Option<Vec<u8>>) -> Result<Vec<Row>, CatalogError> {
         let (start, end) = key::object_interval(family, &self.range.interval);
         let from = from.unwrap_or_default().max(start);
         self.txn.rows(&from, end.as_deref(), self.room + 1)
     }
 
-    /// The versions behind a position, or from it on where it lies inside of one.
+    /// The versions after a position, including the version that the position is inside.
     fn versions(&self, after: Option<&InventoryPosition>) -> Versions<'a, 'v> {
         let (currents, olders) = (family::CURRENT, family::VERSION);
         let span = |family: u8, from: Vec<u8>| {
@@ -148,7 +149,7 @@ impl<'a, 'v> Page<'a, 'v> {
         }
     }
 
-    /// Where to go on, if not all was given.
+    /// Returns the position at which to continue, if the page is full.
     fn objects(
         &mut self,
         after: Option<&InventoryPosition>,
@@ -171,7 +172,7 @@ impl<'a, 'v> Page<'a, 'v> {
                         return Ok(Some(inside));
                     }
                 }
-                // it names nothing, and takes its time
+                // It references nothing, but reading it takes time.
                 None => self.room -= 1,
             }
             last = Some((at, generation, id));
@@ -206,7 +207,7 @@ impl<'a, 'v> Page<'a, 'v> {
         Ok(())
     }
 
-    /// `Some`: there was no room for all of its parts.
+    /// Returns a position if the object's parts did not all fit.
     fn object(
         &mut self,
         at: &KeyPoint,

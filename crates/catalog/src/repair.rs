@@ -1,5 +1,5 @@
-//! The repair index: extents that miss a slot, the worst first, each with whoever names it; and what is told of a repair
-//! and of a loss.
+//! The repair index, which lists extents with missing shards and their owners, most endangered
+//! first. Also applies reports of repairs and losses.
 
 use crate::change::{Change, Edit};
 use crate::row::{
@@ -13,7 +13,7 @@ use ashlar_types::{
 };
 
 impl Step<'_, '_> {
-    /// Enters an extent that misses a slot.
+    /// Adds an extent to the index if it has missing shards.
     pub(crate) fn note_missing(&mut self, extent: &Extent, owner: &ExtentOwner) {
         if extent.missing.is_empty() {
             return;
@@ -22,8 +22,8 @@ impl Step<'_, '_> {
         self.txn.put(key::repair(self.range, margin(extent), extent.id), &row);
     }
 
-    /// The shards of `slots` are on stable storage at their homes: the record no longer calls them missing. It is
-    /// refused unless the extent is still named, and misses what the repairer saw it miss (D1, D4).
+    /// Records that the shards of `slots` are durable on their assigned disks. Refused unless the
+    /// extent is still referenced and misses the slots that the repairer saw missing (D1, D4).
     pub(crate) fn repaired(&mut self, seen: &Extent, slots: SlotSet) -> Result<Applied, Stop> {
         let row = key::repair(self.range, margin(seen), seen.id);
         let Some(MissingRow { extent, owner }) = self.txn.get(&row)? else {
@@ -35,7 +35,8 @@ impl Step<'_, '_> {
         {
             return Err(Refusal::NotMissing.into());
         }
-        // what a split has left here for a while says nothing of what is named behind it
+        // An untrimmed row of the other side of a split does not prove that the extent is
+        // referenced.
         if !self.interval.contains(owner.at()) {
             return Err(Refusal::OutsideRange.into());
         }
@@ -47,10 +48,10 @@ impl Step<'_, '_> {
         Ok(Applied::Done)
     }
 
-    /// Shards are gone although the record names them: it calls them missing from now on, and they are repaired like
-    /// any other. It is refused unless the extent is named as it was seen. A record never calls more slots missing than
-    /// the code can do without: an extent that has lost more is not readable by the other shards either, and whatever of
-    /// it returns must still be asked for.
+    /// Marks lost shards as missing, so that they are repaired. Refused unless the extent is
+    /// referenced as the caller saw it. A record never marks more slots missing than the code
+    /// tolerates: such an extent is unreadable from the other shards anyway, and readers must still
+    /// try any shard that returns.
     pub(crate) fn mark_lost(&mut self, op: &MarkLost) -> Result<Applied, Stop> {
         let seen = &op.extent;
         if !self.interval.contains(op.owner.at()) {
@@ -76,7 +77,7 @@ impl Step<'_, '_> {
         Ok(Applied::Done)
     }
 
-    /// An extent as its owner names it; `None`: it does not.
+    /// The extent as its owner references it; `None` if the owner does not.
     pub(crate) fn named(
         &self,
         owner: &ExtentOwner,
@@ -87,7 +88,7 @@ impl Step<'_, '_> {
         Ok(extents.into_iter().find(|extent| extent.id == id))
     }
 
-    /// Writes `extent` where its owner names the one of this id.
+    /// Replaces the owner's reference to the extent of this id with `extent`.
     pub(crate) fn rename(
         &mut self,
         owner: &ExtentOwner,
@@ -178,7 +179,7 @@ impl Txn<'_> {
     }
 }
 
-/// Puts `extent` in the place of the one that has this id. `false`: there is none.
+/// Replaces the extent that has this id. Returns `false` if there is none.
 fn replace(extents: &mut [Extent], id: ExtentId, extent: &Extent) -> bool {
     let found = extents.iter_mut().find(|other| other.id == id);
     found.is_some_and(|other| {

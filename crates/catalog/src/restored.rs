@@ -1,37 +1,38 @@
-//! What becomes of the state of a backup before a cluster goes on from it (`docs/adr/0024`).
+//! Adjusts the state in a metadata backup before a cluster resumes from it (`docs/adr/0024`).
 //!
-//! Between the backup and its return the cluster has gone on: it has given ids, raised epochs, counted generations, and
-//! nothing in the backup says how far. Disks, gateways and clients may still know some of that. So every number that must
-//! never repeat goes on far behind all that it can have reached ([`Restoration::lost`]), and what was only good for one time
-//! or one holder (sessions, join tokens, moves of replicas) is over. Where data has moved since, a newer cluster map may
-//! say, if somebody has kept one.
+//! After the backup, the cluster went on assigning ids, epochs and generations, which disks,
+//! gateways and clients may still know. The backup does not show how far they got. Every counter
+//! that must never repeat therefore jumps past any value that it can have reached
+//! ([`Restoration::lost`]). Sessions, join tokens and replica moves end. A newer cluster map, if
+//! one survives, shows where data has moved.
 //!
-//! Rows are changed as by an entry, so that the state hash follows. What is not looked at here stays as it was.
+//! Rows are changed as by a log entry, so the state hash stays correct. All other state is kept.
 
 use crate::key::family;
 use crate::{CatalogError, Range, Root, View, Writes};
 use ashlar_types::holds::Holds;
 use ashlar_types::{ClusterMap, Epoch, Generation, NodeId, RangeId, SessionId};
 
-/// How a cluster goes on.
+/// The parameters of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Restoration {
-    /// Who holds all ranges at first.
+    /// The node that initially holds all ranges.
     pub holder: NodeId,
-    /// The index behind which the root's log goes on: its ids are greater than any that was ever given (R10, D8).
+    /// The index after which the root's log continues, so that new ids exceed all earlier ones
+    /// (R10, D8).
     pub root_index: u64,
-    /// How much further epochs and generations go on: [`ashlar_types::LOST`], and once more for each time that the cluster has
-    /// gone on from a backup since this one was saved.
+    /// The jump of epochs and generations: [`ashlar_types::LOST`], plus the same again for each
+    /// restore since this backup was taken.
     pub lost: u64,
 }
 
 impl Restoration {
-    /// Every session that was ever opened lies below it, every later one will not.
+    /// All earlier sessions have ids below this floor, and no later one does.
     pub(crate) fn session_floor(self) -> SessionId {
         SessionId(crate::root::first_id_at(self.root_index))
     }
 
-    /// The epoch with which something goes on that was at `epoch` (R12).
+    /// The epoch that follows `epoch` after the restore (R12).
     pub(crate) fn behind(self, epoch: Epoch) -> Epoch {
         Epoch(epoch.0.saturating_add(self.lost))
     }
@@ -56,12 +57,13 @@ impl KnownHolds {
     }
 }
 
-/// Whether a row has to be in the view from which [`restore_range`] works. Those of objects need not.
+/// Whether [`restore_range`] needs this row in its view. It needs no object rows.
 pub fn is_read_to_restore(row: &[u8]) -> bool {
     matches!(row.first(), Some(&(family::STATE | family::RESULT)))
 }
 
-/// The rows of a range that change: they are to be put over those of the backup. `None`: the view has no such range.
+/// The changed rows of a range, to be written over those of the backup. `None` if the view has no
+/// such range.
 pub fn restore_range(
     view: &dyn View,
     id: RangeId,

@@ -1,9 +1,10 @@
-//! Exactly once: the results that a range remembers for its callers, and the sessions that it refuses.
+//! Exactly-once commands: the results that a range remembers, and the sessions that it refuses.
 //!
-//! A result is kept until its caller says that every answer up to it has arrived. A caller that never says so cannot
-//! fill the range: beyond a limit the oldest result is dropped and the session's floor rises to the index at which it was
-//! applied; a command that may have been sent before that index is then answered `Forgotten` (*unknown* to its client).
-//! A session below the range's own floor is refused, unless it was listed as living.
+//! A result is kept until its caller acknowledges all results up to it. To bound the table, a
+//! session over the limit loses its oldest result, and its floor rises to that result's log index.
+//! A command that may have been sent before that index is answered `Forgotten`, which its client
+//! treats as an unknown outcome. A session below the range's own floor is refused, unless it is
+//! listed as living.
 
 use crate::row::{FloorRow, ResultRow};
 use crate::txn::{Rows, Txn};
@@ -12,15 +13,15 @@ use ashlar_types::{Caller, Outcome, RangeId, Refusal, SessionId, bug, decode};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-/// The most results kept for a session: four times what a gateway may have under way.
+/// The most results kept for a session: four times a gateway's limit of commands in flight.
 const RESULTS_PER_SESSION_MAX: usize = 16 * 1024;
 const WITHOUT_ROW: &str = "a recorded command result has no row";
 
-/// What the table says of a command before it is applied.
+/// The table's decision on a command before it is applied.
 pub(crate) enum Admission {
-    /// It has not been here.
+    /// It has not been applied.
     Fresh,
-    /// It was applied; this came of it.
+    /// It was already applied, with this outcome.
     Remembered(Outcome),
     /// It is refused.
     Refused(Refusal),
@@ -34,7 +35,7 @@ struct Session {
     results: BTreeMap<u64, u64>,
 }
 
-/// The remembered results. Their outcomes are in rows; what finds them is in memory.
+/// The in-memory index of the remembered results. The outcomes are in rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RetryTable {
     range: RangeId,
@@ -97,7 +98,7 @@ impl RetryTable {
         Ok(Admission::Fresh)
     }
 
-    /// Remembers what a command came to, and drops what its caller needs no more.
+    /// Stores a command's outcome, and drops the results that its caller has acknowledged.
     pub(crate) fn remember(
         &mut self,
         txn: &mut Txn<'_>,
@@ -107,7 +108,7 @@ impl RetryTable {
     ) {
         let session = self.sessions.entry(caller.session).or_default();
         let row = |seq| key::result(self.range, caller.session, seq);
-        // No later than its own seq: this result has not arrived yet, whatever the caller says.
+        // At most the command's own seq: the caller cannot have received this result yet.
         session.answered_below = session.answered_below.max(caller.answered_below.min(caller.seq));
         while let Some(first) = session.results.first_entry() {
             if *first.key() >= session.answered_below {
@@ -131,8 +132,8 @@ impl RetryTable {
         txn.put(row(caller.seq), &value);
     }
 
-    /// The first rows of results from `from` on. By what is in memory: a scan would step over the mark of each result that was
-    /// forgotten, and no other rows are removed as often.
+    /// The first result rows from `from` on. They are found through the in-memory index, because a
+    /// scan would step over many tombstones: no other rows are removed as often.
     pub(crate) fn rows(
         &self,
         txn: &Txn<'_>,
@@ -146,7 +147,7 @@ impl RetryTable {
             state.results.range(least..).map(move |(&seq, _)| key::result(range, session, seq))
         });
         let mut rows = Rows::new();
-        // `from` may lie right behind the row of its number
+        // `from` may be just after the row of its seq.
         for row in results.filter(|row| **row >= *from).take(limit) {
             let value = txn.get_bytes(&row)?.ok_or(CatalogError::Inconsistent(WITHOUT_ROW))?;
             rows.push((row, value));
@@ -159,7 +160,7 @@ impl RetryTable {
         &self.floor
     }
 
-    /// Raises the floor. What was refused once stays refused, whoever says that it lives.
+    /// Raises the floor. A refused session stays refused, even if `living` lists it.
     pub(crate) fn raise_floor(&mut self, floor: SessionId, living: &[SessionId]) -> &FloorRow {
         if floor >= self.floor.floor {
             let mut living: Vec<SessionId> = living
@@ -174,7 +175,7 @@ impl RetryTable {
         &self.floor
     }
 
-    /// What either of two ranges refuses is refused.
+    /// Refuses every session that either of two merging ranges refuses.
     pub(crate) fn join_floor(&mut self, floor: SessionId, living: &[SessionId]) -> &FloorRow {
         let other = FloorRow { floor, living: living.to_vec() };
         let mut both: Vec<SessionId> = self.floor.living.iter().chain(living).copied().collect();
@@ -198,7 +199,7 @@ impl RetryTable {
         });
     }
 
-    /// Whether every command of a session is refused, from now on and for ever.
+    /// Whether the session is permanently refused.
     pub(crate) fn is_fenced(&self, session: SessionId) -> bool {
         refused(&self.floor, session)
     }
@@ -214,7 +215,7 @@ mod tests {
     use crate::tests::support::{Rows, SESSION};
     use ashlar_types::Applied;
 
-    /// A caller that never says which answers have arrived gets its oldest results dropped.
+    /// A caller that never acknowledges results loses the oldest ones.
     #[test]
     fn c7_a_resend_whose_result_was_dropped_is_refused_as_unknown_and_never_new() {
         let rows = Rows::default();
@@ -240,7 +241,7 @@ mod tests {
             [says(1, 100), says(2, 100), says(count, 100)],
             ["unknown", "done before", "done before"]
         );
-        // one that was first sent that long ago may have been among the dropped ones
+        // A command that was first sent that long ago may have had its result dropped.
         assert_eq!([says(count + 1, 100), says(count + 1, 101)], ["unknown", "new"]);
     }
 }

@@ -1,7 +1,8 @@
-//! The root range: the cluster map, the buckets' and the ranges' directories, join tokens, gateway sessions, cluster time.
+//! The root range: the cluster map, the bucket and range directories, join tokens, gateway sessions
+//! and cluster time.
 //!
-//! It is small, so all of it is in memory beside its rows; a row is written for each thing that changed. The answer of
-//! every command is remembered under its nonce, so that a resend is answered the same: the last 4096 of them.
+//! The state is small, so all of it is also in memory, and each change writes its row. The results
+//! of the last 4096 commands are remembered by nonce, so that a retry gets the same result.
 
 use ashlar_types::account_quota::Amounts;
 use ashlar_types::{
@@ -66,7 +67,7 @@ pub struct Root {
     buckets: BTreeMap<String, Bucket>,
     bucket_index: bucket_index::BucketIndex,
     identities: identities::Identities,
-    /// Of buckets that have one, or had.
+    /// Only buckets that have or had a quota.
     quotas: BTreeMap<BucketId, BucketQuota>,
     /// The limits of deleted buckets, by row key.
     retained_quotas: BTreeMap<Vec<u8>, u64>,
@@ -76,9 +77,9 @@ pub struct Root {
     settings: BTreeMap<BucketId, BTreeMap<SettingKind, BucketSetting>>,
     setting_logs: setting_logs::SettingLogs,
     ranges: BTreeMap<RangeId, RangeDescriptor>,
-    /// Replicas that move, by range: one of each.
+    /// Replica moves in progress, at most one per range.
     moves: BTreeMap<RangeId, ReplicaMove>,
-    /// `None`: nothing has moved yet, and they are those of every range.
+    /// `None` while the root has the same voters as every range.
     root_voters: Option<Vec<NodeId>>,
     /// Set in clusters that were created with apply version 17 or later.
     voters_follow_profile: bool,
@@ -86,28 +87,28 @@ pub struct Root {
     drained: BTreeSet<NodeId>,
     mount_points: BTreeMap<NodeId, Vec<String>>,
     inline_limits: BTreeMap<NodeId, u64>,
-    /// Ranges that have ended, for ever; what each leaves, until its keys are another's.
+    /// All ended ranges, each with its merge state until a neighbour has taken its keys.
     ended: BTreeMap<RangeId, Option<Box<Estate>>>,
     transfers: BTreeMap<RangeId, transfers::TransferRow>,
     sessions: BTreeMap<SessionId, Session>,
     /// Every session that was opened lies below it.
     session_floor: SessionId,
     tokens: BTreeMap<[u8; 32], u64>,
-    /// Answers in the order in which they were given, and where each nonce's is.
+    /// Remembered results in the order of their commands, and their index by nonce.
     answers: BTreeMap<u64, Answer>,
     nonces: BTreeMap<u128, u64>,
     holds: holds::HoldRows,
     metering: metering::Metering,
     removals: BTreeSet<ashlar_types::Removal>,
     losses: losses::AcceptedLosses,
-    /// Work that stands still, by kind; also pauses that have ended by themselves.
+    /// Paused background work by kind, including pauses that have expired.
     pauses: Pauses,
-    /// By which the cluster applies.
+    /// The cluster's apply versions.
     versions: ApplyVersions,
-    /// The newest version of the root's apply that is known here.
+    /// The newest root apply version that this binary supports.
     known: u32,
     hash: u128,
-    /// The sum over the rows of which the directory of replicas is made: it says the same as long as this is the same.
+    /// The hash sum of the replica directory's rows. It changes whenever the directory does.
     replicas_hash: u128,
     /// The same for the rows of the cluster map.
     map_hash: u128,
@@ -127,12 +128,12 @@ impl Root {
         self.head.time_ms
     }
 
-    /// By which versions the cluster applies.
+    /// The cluster's apply versions.
     pub fn apply_versions(&self) -> ApplyVersions {
         self.versions
     }
 
-    /// The region that buckets are said to be in.
+    /// The region that is reported for buckets.
     pub fn region(&self) -> &str {
         &self.head.region
     }
@@ -142,7 +143,7 @@ impl Root {
         self.hash
     }
 
-    /// The map, under its next epoch.
+    /// Advances the map's epoch, and returns the map for editing.
     fn change_map(&mut self) -> &mut ClusterMap {
         let map = Arc::make_mut(&mut self.map);
         map.epoch = map.epoch.next();

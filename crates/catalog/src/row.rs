@@ -1,7 +1,8 @@
-//! What rows hold: the values of the ordered map, each with its version byte (`ashlar_types::encode`).
+//! The values of rows, each with its format byte (`ashlar_types::encode`).
 //!
-//! A current object's row begins with what a list shows, so that a list decodes no more than that. Contents are kept
-//! apart from records: their first extents in the row, more of them in extent rows, the inline tail in a row of its own.
+//! A current object's row begins with the fields that a listing shows, so that a listing decodes
+//! only those. The row holds the content's first extents. Further extents and the inline tail have
+//! rows of their own.
 
 use crate::CatalogError;
 use crate::history::{Author, HiddenRow, Recording};
@@ -19,7 +20,7 @@ use ashlar_types::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
 
-/// How many extents a record names itself, and how many one extent row names: a row stays around 3 KiB.
+/// The most extents in a record or an extent row, which keeps a row to about 3 KiB.
 pub(crate) const EXTENTS_PER_ROW: usize = 64;
 
 /// Where the bytes of a plain object or a part lie.
@@ -193,7 +194,7 @@ fn name_of(has_id: bool, generation: Generation, object: ObjectId) -> VersionNam
 }
 
 impl ObjectRow {
-    /// What a list shows of it.
+    /// The fields that a listing shows.
     pub(crate) fn summary(self) -> Summary {
         let Self { size, modified_ms, etag, checksums, .. } = self;
         SummaryRow { size, modified_ms, etag, checksums }.shown()
@@ -260,7 +261,7 @@ impl SummaryRow {
     }
 }
 
-/// What a list shows, from the start of a current row.
+/// Decodes the listed fields from the start of a current row.
 pub(crate) fn summary(row: &[u8]) -> Result<Summary, CatalogError> {
     leading_fields(row).map(SummaryRow::shown)
 }
@@ -291,7 +292,7 @@ fn leading_fields<T: DeserializeOwned>(row: &[u8]) -> Result<T, CatalogError> {
 pub(crate) enum VersionRow {
     /// The row that it had in `c`.
     Object(ObjectRow),
-    /// Nothing since then.
+    /// The key was deleted.
     Marker(MarkerRow),
 }
 
@@ -370,7 +371,7 @@ impl Versioned for MarkerRow {
     }
 }
 
-/// `v`, the last row of a key: at which generation its version `null` is, where that lies in `v`.
+/// `v`, the last row of a key: the generation of its version `null`, if that is stored in `v`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NullRow(pub(crate) Generation);
 
@@ -467,14 +468,14 @@ impl<'a> Version<'a> {
         }
     }
 
-    /// What usage counts for its row.
+    /// The bytes that its row adds to usage.
     pub(crate) fn owned_bytes(self) -> u64 {
         self.object().filter(|row| !row.is_shared).map_or(0, |row| row.size)
     }
 }
 
-/// What usage counts for a row of an object family; nothing where it is no version of an object and no upload whose parts
-/// are counted.
+/// The usage that a row of an object family adds. Only object versions and open uploads with
+/// counted parts add any.
 pub(crate) fn counted(row: &[u8], value: &[u8]) -> Result<UsageRow, CatalogError> {
     let object = |bytes| UsageRow { objects: 1, bytes, ..UsageRow::default() };
     let owned_bytes = |value: &[u8]| match value {
@@ -577,7 +578,7 @@ impl Versioned for UploadRow {
     }
 }
 
-/// `w`: what became of an upload id.
+/// `w`: the state of an upload, by id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum UploadStateRow {
     /// It is open; its row lies under this generation.
@@ -586,12 +587,12 @@ pub(crate) enum UploadStateRow {
     Completed(Box<Completed>),
     /// It became an object that has a version id.
     CompletedVersion(Box<Completed>),
-    /// It is open, and the bytes of its parts are counted: from the first part on that came under a quota.
+    /// It is open, and the bytes of its parts count towards usage.
     Counted { generation: Generation, bytes: u64 },
 }
 
 impl UploadStateRow {
-    /// Of an upload that is open: where its row lies, and the bytes of its parts as far as usage counts them.
+    /// For an open upload: the generation in its row key, and its bytes if usage counts them.
     pub(crate) fn open(&self) -> Option<(Generation, Option<u64>)> {
         match self {
             Self::Open(generation) => Some((*generation, None)),
@@ -601,7 +602,7 @@ impl UploadStateRow {
     }
 }
 
-/// What completing an upload came to: kept a while, so that a repeated Complete answers the same (C10).
+/// The result of a completed upload, kept for a while so that a repeated Complete returns it (C10).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Completed {
     pub(crate) upload: UploadRecord,
@@ -615,8 +616,8 @@ pub(crate) struct Completed {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ExtentRow {
     pub(crate) extent: Extent,
-    /// The range's generation when it came here. Of an extent that could be read it is greater than any that a read
-    /// before has seen: a collector goes by that.
+    /// The range's generation when the extent was queued. The collector relies on it exceeding the
+    /// generation seen by any read of the extent.
     pub(crate) generation: Generation,
 }
 
@@ -679,11 +680,11 @@ impl Serialize for KnownBucket {
 /// This range's slice of the bucket's quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Slice {
-    /// What the bucket may have here; `None`: there is no limit any more.
+    /// The bytes that the bucket may have in this range; `None` if the limit was removed.
     pub(crate) bytes: Option<u64>,
-    /// Whether the range has to ask before it grows, whatever is idle.
+    /// Whether the range must request a grant before it grows, even if the slice has unused bytes.
     pub(crate) asks: bool,
-    /// The latest step that was done, and what it came to.
+    /// The number of the latest applied step. `changed` is its result.
     pub(crate) number: u64,
     pub(crate) changed: SliceChanged,
 }
@@ -727,9 +728,10 @@ impl Versioned for KnownBucket {
     }
 }
 
-/// `n`: what a bucket has in this range.
+/// `n`: the usage of a bucket in this range.
 ///
-/// Format 1: no part of an open upload is counted. Format 2: some are. Format 3: with hidden versions.
+/// Format 1: no part of an open upload is counted. Format 2: some are. Format 3: with hidden
+/// versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 pub(crate) struct UsageRow {
     pub(crate) objects: u64,
@@ -763,7 +765,7 @@ impl UsageRow {
         [self.objects, self.bytes, self.uploading, self.hidden_objects, self.hidden_bytes]
     }
 
-    /// What a quota counts.
+    /// The bytes that count against a quota.
     pub(crate) fn used(&self) -> u64 {
         self.bytes.saturating_add(self.uploading)
     }
@@ -791,18 +793,19 @@ impl Versioned for UsageRow {
     }
 }
 
-/// `t`: what a command came to.
+/// `t`: the result of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ResultRow {
-    /// Where it was applied.
+    /// The log index at which it was applied.
     pub(crate) index: u64,
-    /// The session's `answered_below` and floor as they were then: the greatest of the session's rows is the present one.
+    /// The session's `answered_below` and floor at that time. The highest values among its rows are
+    /// current.
     pub(crate) answered_below: u64,
     pub(crate) floor: u64,
     pub(crate) outcome: Outcome,
 }
 
-/// `s 1`: what changes with nearly every entry.
+/// `s 1`: the state that changes with nearly every entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HeadRow {
     pub(crate) generation: Generation,
@@ -815,18 +818,18 @@ pub(crate) struct HeadRow {
     pub(crate) sweeping: Vec<BucketId>,
 }
 
-/// `l`, of parts that a completed upload did not take: those with these numbers go.
+/// `l`: the numbers of the parts that a completed upload did not use, which are to be freed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UnusedPartsRow(pub(crate) Vec<u16>);
 
 impl Versioned for UnusedPartsRow {
     const NAME: &'static str = "unused parts row";
-    /// 1 is the row without numbers: all parts go.
+    /// Format 1 has no numbers, and frees all parts.
     const VERSION: u8 = 2;
 }
 
 impl UnusedPartsRow {
-    /// `None`: the row names none, and all go.
+    /// `None` if the row lists no numbers, so that all parts are freed.
     pub(crate) fn read(row: &[u8]) -> Result<Option<Self>, CatalogError> {
         if matches!(row, [1]) {
             return Ok(None);
@@ -844,11 +847,12 @@ pub(crate) struct FloorRow {
     pub(crate) living: Vec<SessionId>,
 }
 
-/// `s 3`: the state hash. The only row of the state that is not under it.
+/// `s 3`: the state hash, which covers every other row of the state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HashRow(pub(crate) u128);
 
-/// `s 0`: the range as it is: its epoch and its interval are judged by, in the view that is read or applied to.
+/// `s 0`: the current descriptor. Reads and commands are validated against the epoch and interval
+/// in their own view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DescriptorRow(pub(crate) RangeDescriptor);
 
@@ -858,7 +862,7 @@ pub(crate) struct SplitRow {
     pub(crate) prepared: Option<Prepared>,
     /// Splits of which the root may not know yet, the oldest first.
     pub(crate) untold: Vec<SplitDone>,
-    /// Rows that are not this range's any more have been removed up to this key; `None`: there are none.
+    /// The row key up to which the other side's rows have been removed; `None` if none remain.
     pub(crate) trimmed: Option<Vec<u8>>,
 }
 
@@ -867,28 +871,30 @@ pub(crate) struct SplitRow {
 pub(crate) struct MergeRow {
     /// The range as it was when it ended.
     pub(crate) ended: Option<RangeDescriptor>,
-    /// Where keys begin that were another range's, in the order of keys, and so of entries: each reaches to the next one.
+    /// The first keys of the intervals gained by merges, in key order and hence in log order. Each
+    /// interval extends to the next.
     pub(crate) joined: Vec<JoinedRow>,
     /// The merge of which the root may not know yet.
     pub(crate) untold: Option<MergeDone>,
 }
 
-/// Keys that were another range's.
+/// An interval gained by a merge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinedRow {
-    /// The first one.
+    /// Its first key.
     pub(crate) from: KeyPoint,
-    /// The entry by which they came.
+    /// The log index of the merge.
     pub(crate) index: u64,
 }
 
-/// A split to be: what its right side will need is kept up by every entry.
+/// A prepared split. Every entry keeps the right side's hash, usage and copied rows current.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Prepared {
     pub(crate) split: SplitAt,
     /// The rows before this key have been counted or copied; `None`: all have.
     pub(crate) cursor: Option<Vec<u8>>,
-    /// The sum over the rows that were, and over the copies: the right side's state hash, but for its head.
+    /// The hash sum of the counted rows and the copies: the right side's state hash without its
+    /// head.
     pub(crate) hash: u128,
 }
 

@@ -1,15 +1,14 @@
-//! How a range becomes two: what its right side will need is counted and copied beforehand, a few rows an entry, so that
-//! the entry of the split itself writes a handful of rows (`docs/adr/0020`).
+//! Splits a range. The right side's state is prepared a few rows per entry, so that the split entry
+//! itself writes only a handful of rows (`docs/adr/0020`).
 //!
-//! A *cursor* walks once over the rows of the right side, in the order of their keys: rows of objects are counted (their
-//! hashes, the usage of their buckets), rows that are keyed by the range are copied under the child's id. An entry that
-//! writes a row before the cursor changes the sums, or the copy, by what it changes; one that writes behind it does
-//! not, for the cursor will come there. So the sums are exact at every entry, on every replica alike, and nobody has to
-//! count in a view of a certain moment.
+//! A *cursor* passes once over the right side's rows in key order. Object rows are added to the
+//! hash and usage sums, and rows keyed by the range are copied under the child's id. An entry that
+//! writes a row before the cursor also updates the sums or the copy; a later row is left for the
+//! cursor. The sums are therefore exact and equal on all replicas at every entry, without a
+//! point-in-time view.
 //!
-//! Rows of objects stay where they are. What the parent keeps of rows that are not its own any more is removed after
-//! the split, a few an entry. Its gc queue is the parent's whole: it says whose extents it has freed, wherever their
-//! keys lie now.
+//! Object rows do not move. After the split, the parent trims the rows that are no longer its own,
+//! a few per entry. It keeps its whole gc queue, whichever side now has the keys of those extents.
 
 use crate::feed::EventRow;
 use crate::key::{self, family};
@@ -28,11 +27,10 @@ use ashlar_types::{
 };
 use std::collections::BTreeMap;
 
-/// Rows that one step looks at: around a millisecond of an entry. In this crate's tests few, so that there are many. It
-/// says where the cursor stands after an entry, which is a part of the replicated state and of its hash: another number
-/// takes a new version of apply.
+/// The rows that one step examines, which takes about a millisecond. This crate's tests use few, to
+/// get many steps. The cursor is replicated state, so changing this needs a new apply version.
 const ROWS_PER_STEP: usize = if cfg!(test) { 3 } else { 512 };
-/// What is keyed by the range, and copied for the right side.
+/// The range families that are copied for the right side.
 const COPIED: [u8; 10] = [
     family::LINKS,
     family::KEPT,
@@ -45,8 +43,8 @@ const COPIED: [u8; 10] = [
     family::REPAIR,
     family::RESULT,
 ];
-/// What is keyed by the range, and of which the left side keeps only its own. All results stay: a resend finds its own
-/// on the side where its key is now.
+/// The range families that the left side trims to its own keys. Results are not trimmed: a retry
+/// must find its result on whichever side has its key.
 const TRIMMED: [u8; 10] = [
     family::LINKS,
     family::KEPT,
@@ -59,7 +57,7 @@ const TRIMMED: [u8; 10] = [
     family::QUEUE,
     family::REPAIR,
 ];
-/// What the right side has under its own id before it is a range.
+/// The families in which the right side has rows under its own id before it becomes a range.
 pub(crate) const BEFORE_BIRTH: [u8; 11] = [
     family::LINKS,
     family::KEPT,
@@ -74,7 +72,7 @@ pub(crate) const BEFORE_BIRTH: [u8; 11] = [
     family::RESULT,
 ];
 
-/// What the commands of an entry have asked of its end: there all that the entry writes is known.
+/// Work that commands defer to the end of their entry, when all its writes are known.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct AtEnd {
     step: bool,
@@ -85,7 +83,8 @@ pub(crate) struct AtEnd {
 }
 
 impl AtEnd {
-    /// Whether the entry parts the range: what lies outside from then on is nobody's to touch here.
+    /// Whether the entry splits the range. From then on it must not touch rows outside the new
+    /// interval.
     pub(crate) fn parts(&self) -> bool {
         self.child.is_some()
     }
@@ -95,7 +94,8 @@ impl AtEnd {
 struct Side {
     parent: RangeId,
     child: RangeId,
-    /// The right side's keys, and what follows them in the parent: nothing.
+    /// The keys from the split point on. No upper bound is needed, because the parent writes only
+    /// its own keys.
     right: Interval,
 }
 
@@ -105,7 +105,7 @@ impl Side {
         Self { parent, child: split.child, right }
     }
 
-    /// Whether a row of objects of the parent does.
+    /// Whether an object row of the parent belongs to the right side.
     fn has(&self, row: &[u8]) -> bool {
         is_of(&self.right, row)
     }
@@ -117,7 +117,7 @@ impl Side {
 
     /// Whether the right side needs a copy of such a row.
     fn wants(&self, row: &[u8], value: &[u8]) -> Result<bool, CatalogError> {
-        // a resend comes to the side where its key is now: both have all results
+        // Both sides get all results, because a retry goes to the side that now has its key.
         if row[0] == family::RESULT {
             return Ok(!bug!("child-without-results"));
         }
@@ -145,7 +145,7 @@ pub(crate) fn is_of(interval: &Interval, row: &[u8]) -> bool {
     *row >= *start && end.is_none_or(|end| *row < *end)
 }
 
-/// Whether a row that is keyed by a range says something of keys in an interval.
+/// Whether a row of a range family concerns keys in the interval.
 pub(crate) fn belongs(interval: &Interval, row: &[u8], value: &[u8]) -> Result<bool, CatalogError> {
     match row[0] {
         family::LINKS | family::SUMMARY | family::FEED | family::BUCKET | family::USAGE => {
@@ -179,7 +179,7 @@ pub(crate) fn bucket_of(row: &[u8]) -> Result<BucketId, CatalogError> {
 type Change = [i128; 5];
 type Usages = BTreeMap<BucketId, Change>;
 
-/// All that usage counts, times a sign.
+/// The usage counters multiplied by `sign`.
 pub(crate) fn change_by(usage: &UsageRow, sign: i128) -> Change {
     usage.counts().map(|count| sign * i128::from(count))
 }
@@ -218,7 +218,7 @@ pub(crate) fn change_usage(
 }
 
 impl Prepared {
-    /// What the entry wrote before the cursor changes sums and copies.
+    /// Updates the sums and copies for the rows that the entry wrote before the cursor.
     fn follow(&mut self, txn: &mut Txn<'_>, parent: RangeId) -> Result<(), CatalogError> {
         let side = Side::of(parent, &self.split);
         let mut usages = Usages::new();
@@ -302,7 +302,7 @@ impl Prepared {
         Ok(())
     }
 
-    /// Takes what the entry changes of the copies into the sum.
+    /// Adds the entry's changes of the copies to the hash.
     fn sum_copies(&mut self, txn: &Txn<'_>) -> Result<(), CatalogError> {
         let child = self.split.child.0.to_be_bytes();
         for (row, after) in &txn.written().0 {
@@ -319,7 +319,7 @@ fn behind(mut row: Vec<u8>) -> Vec<u8> {
     row
 }
 
-/// Where rows of the right side, and rows of which it wants copies, lie: in the order of their keys.
+/// The spans of the right side's object rows and of the rows to copy, in key order.
 fn right_spans(parent: RangeId, interval: &Interval, at: &KeyPoint) -> Vec<KeySpan> {
     let right = Interval { start: at.clone(), end: interval.end.clone() };
     let objects = family::OF_OBJECTS.map(|family| key::object_interval(family, &right));
@@ -336,25 +336,26 @@ impl SplitRow {
         self.prepared.as_ref().is_some_and(is_walking) || self.trimmed.is_some()
     }
 
-    /// Whether nothing is left of the last split: no row of the other side, and nothing that the root may not know.
+    /// Whether the last split is complete: the other side's rows are trimmed, and the root has
+    /// recorded it.
     pub(crate) fn is_trimmed_and_told(&self) -> bool {
         self.trimmed.is_none() && self.untold.is_empty()
     }
 
-    /// Whether no split is under way either.
+    /// Whether the last split is complete and no other is prepared.
     pub(crate) fn is_at_rest(&self) -> bool {
         self.prepared.is_none() && self.is_trimmed_and_told()
     }
 }
 
 impl Range {
-    /// From this entry on the right side's sums and copies are kept up.
+    /// Starts maintaining the right side's sums and copies.
     pub(crate) fn prepare_split(&mut self, split: &SplitAt) -> Result<Applied, Stop> {
         if self.head.apply_version < SPLIT_APPLY_VERSION {
             return Err(Refusal::Unsupported.into());
         }
         let RangeDescriptor { id, interval, .. } = &self.descriptor;
-        // it arrives again behind its split, of which this range is the right side
+        // A repeated command can reach the right side of the completed split.
         if *id == split.child && interval.start == split.at {
             return Ok(Applied::Done);
         }
@@ -376,11 +377,11 @@ impl Range {
 
     pub(crate) fn step_split(&mut self) -> Applied {
         self.at_end.step = true;
-        // whether that is so is known at the end of the entry
+        // The real value is known only at the end of the entry.
         Applied::Stepped { more: true }
     }
 
-    /// The range ends before the split from here on; its right side is made at the end of the entry.
+    /// Shrinks the range to the left side. The right side is created at the end of the entry.
     pub(crate) fn split(&mut self, split: &SplitAt, members_change: bool) -> Result<Applied, Stop> {
         let is_ready = |prepared: &Prepared| prepared.split == *split && prepared.cursor.is_none();
         if !self.splits.prepared.as_ref().is_some_and(is_ready) {
@@ -389,7 +390,7 @@ impl Range {
         if members_change {
             return Err(Refusal::MembersChanging.into());
         }
-        // the root is told in the order of epochs
+        // The root must learn of splits and merges in epoch order.
         if self.merges.untold.is_some() {
             return Err(Refusal::Splitting.into());
         }
@@ -409,13 +410,14 @@ impl Range {
         Ok(Applied::Done)
     }
 
-    /// The root's directory has both sides.
+    /// Records that the root's directory has both sides.
     pub(crate) fn split_told(&mut self, child: RangeId) -> Applied {
         self.splits.untold.retain(|done| done.right.id != child);
         Applied::Done
     }
 
-    /// The end of an entry: sums and copies follow what it wrote, then a step is made.
+    /// At the end of an entry, updates the sums and copies for its writes, then runs a step if one
+    /// was requested.
     pub(crate) fn follow_split(&mut self, txn: &mut Txn<'_>) -> Result<(), CatalogError> {
         let step = std::mem::take(&mut self.at_end.step);
         let id = self.descriptor.id;
@@ -454,8 +456,8 @@ impl Range {
         Ok(())
     }
 
-    /// Takes a split that the entry has made: the usage that it takes away, before the rows of this range's head are
-    /// written.
+    /// Takes the entry's split, if any, and subtracts the child's usage. Must precede the writing
+    /// of this range's head.
     pub(crate) fn take_parted(
         &mut self,
         txn: &mut Txn<'_>,
@@ -464,7 +466,8 @@ impl Range {
         let prepared = self.splits.prepared.take();
         let mut prepared =
             prepared.ok_or(CatalogError::Inconsistent("a split was not prepared"))?;
-        // of all buckets only this one may have objects on both sides; the others' rows go by and by
+        // Only this bucket can have objects on both sides. The other buckets' rows are trimmed
+        // later.
         let bucket = child.interval.start.bucket;
         let taken: UsageRow = txn.get(&key::usage(child.id, bucket))?.unwrap_or_default();
         if taken != UsageRow::default() && !bug!("split-keeps-the-usage") {

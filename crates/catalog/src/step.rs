@@ -1,4 +1,4 @@
-//! One command at work: the rows of its entry, the range's head, and what every operation needs of them.
+//! The context in which one command is applied, and helpers that all operations share.
 
 use crate::history::Recording;
 use crate::row::{ExtentRow, HeadRow, KnownBucket, Slice, UsageRow};
@@ -10,12 +10,12 @@ use ashlar_types::{
     Refusal, Versioning, bug,
 };
 
-/// Why an operation gave no result: the log refuses it, or this replica failed.
+/// Why an operation has no result.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// The same on every replica.
+    /// A refusal, which is the same on every replica.
     Refused(Refusal),
-    /// This replica's own trouble.
+    /// A failure of this replica only.
     Failed(CatalogError),
 }
 
@@ -31,7 +31,7 @@ impl<E: Into<CatalogError>> From<E> for Stop {
     }
 }
 
-/// What an operation works with.
+/// The context of an operation.
 pub(crate) struct Step<'s, 'v> {
     pub(crate) txn: &'s mut Txn<'v>,
     pub(crate) range: RangeId,
@@ -54,18 +54,19 @@ pub(crate) struct Step<'s, 'v> {
 impl Step<'_, '_> {
     /// The generation of the operation that is about to be done.
     pub(crate) fn next_generation(&mut self) -> Generation {
-        // no range gets so far; a head that has rotted may say the last one
+        // Only a corrupt head can reach the maximum.
         self.head.generation = Generation(self.head.generation.0.saturating_add(1));
         self.head.generation
     }
 
-    /// Judges what comes before every operation on a key: the interval, the bucket, its epoch. Gives whether versions are
-    /// kept.
+    /// Checks the interval, bucket and bucket epoch before an operation on a key. Returns the
+    /// versioning state.
     pub(crate) fn admit(&mut self, at: &KeyPoint, epoch: Epoch) -> Result<Versioning, Stop> {
         self.admit_growth(at, epoch).map(|(versioning, _)| versioning)
     }
 
-    /// As `admit`, of what may make the bucket larger. Gives also the range's slice of its quota.
+    /// Like `admit`, for an operation that can grow the bucket. Also returns the range's quota
+    /// slice.
     pub(crate) fn admit_growth(
         &mut self,
         at: &KeyPoint,
@@ -132,17 +133,17 @@ impl Step<'_, '_> {
         self.txn.put(key::garbage(self.range, extent.id), &row);
     }
 
-    /// Queues the extents of a content that no record will name.
+    /// Queues for deletion the extents of a content that no record will reference.
     pub(crate) fn discard_all(&mut self, content: &Content) {
         content.extents.iter().for_each(|extent| self.discard(extent));
     }
 
-    /// Has a row go when its time comes.
+    /// Schedules the removal of a row.
     pub(crate) fn expire_at(&mut self, time_ms: u64, row: &[u8]) {
         self.expire_as(time_ms, row, vec![1]);
     }
 
-    /// The same, with more to say than that.
+    /// Like `expire_at`, with a value for the expiry row.
     pub(crate) fn expire_as(&mut self, time_ms: u64, row: &[u8], value: Vec<u8>) {
         self.txn.put_bytes(key::expiry(self.range, time_ms, row), value);
         self.head.next_expiry_ms = self.head.next_expiry_ms.min(time_ms);
@@ -152,7 +153,7 @@ impl Step<'_, '_> {
         Ok(self.txn.get(&key::usage(self.range, bucket))?.unwrap_or_default())
     }
 
-    /// Counts an object of `old` bytes out and one of `new` bytes in.
+    /// Updates usage for replacing an object of `old` bytes with one of `new` bytes.
     pub(crate) fn count(
         &mut self,
         bucket: BucketId,
@@ -172,7 +173,7 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    /// Counts the parts of an open upload: `old` bytes out, and `new` ones in.
+    /// Updates usage for replacing `old` bytes of an open upload's parts with `new` bytes.
     pub(crate) fn count_parts(
         &mut self,
         bucket: BucketId,
@@ -191,7 +192,7 @@ impl Step<'_, '_> {
     }
 }
 
-/// There is no row where there is nothing.
+/// Writes a usage row, or removes it if all counters are zero.
 pub(crate) fn put_usage(txn: &mut Txn<'_>, row: Vec<u8>, usage: &UsageRow) {
     if *usage == UsageRow::default() {
         txn.remove(row);

@@ -1,7 +1,8 @@
-//! The rows of one entry: reads see what the entry has written so far, and what it wrote becomes one batch.
+//! The transaction of one entry. Reads see the entry's earlier writes, and all writes become one
+//! batch.
 //!
-//! The state hash is the sum, modulo 2^128, of a hash of every row. It is kept up by difference: what a batch replaces
-//! is taken out, what it writes is put in.
+//! The state hash is the sum, modulo 2^128, of the hashes of all rows. It is maintained
+//! incrementally: a batch subtracts the rows that it replaces and adds those that it writes.
 
 use crate::change::Permit;
 use crate::history::{Budget, PastRows};
@@ -59,11 +60,11 @@ impl Source<'_> {
     }
 }
 
-/// A view, and what has been written over it.
+/// A view with pending writes on top.
 pub(crate) struct Txn<'a> {
     view: Source<'a>,
     writes: Writes,
-    /// Where the view may have rows that are gone.
+    /// Spans in which the view's rows are ignored.
     gone: Vec<KeySpan>,
 }
 
@@ -112,8 +113,8 @@ impl<'a> Txn<'a> {
         self.writes.0.insert(key, value);
     }
 
-    /// From here on nothing is there that the view has in these spans: whoever has the map removes it before the batch is written.
-    /// It is no part of the state, and some replicas have none of it.
+    /// Ignores the view's rows in these spans, which the caller removes before it writes the batch.
+    /// They are leftovers that only some replicas have, and not part of the state.
     pub(crate) fn forget(&mut self, spans: Vec<KeySpan>) {
         self.gone.extend(spans);
     }
@@ -157,7 +158,7 @@ impl<'a> Txn<'a> {
         self.rows(prefix, crate::key::successor(prefix).as_deref(), usize::MAX)
     }
 
-    /// What has been written so far.
+    /// The writes so far.
     pub(crate) fn written(&self) -> &Writes {
         &self.writes
     }
@@ -172,7 +173,7 @@ impl<'a> Txn<'a> {
         if self.is_gone(key) { Ok(None) } else { self.view.get(key) }
     }
 
-    /// By how much what was written of a row changes the sum over the rows.
+    /// The change of the state hash that writing this row causes.
     pub(crate) fn hash_change(
         &self,
         key: &[u8],
@@ -183,7 +184,7 @@ impl<'a> Txn<'a> {
         Ok(added.wrapping_sub(taken))
     }
 
-    /// What was written, and the state hash behind it.
+    /// Returns the writes and the resulting state hash.
     pub(crate) fn finish(self, hash: u128) -> Result<(Writes, u128), CatalogError> {
         let mut hash = hash;
         for (key, value) in &self.writes.0 {

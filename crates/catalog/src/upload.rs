@@ -1,11 +1,11 @@
-//! Multipart uploads. An upload has a row by age (`u`, for lists), a row by id (`w`, what became of it) and its parts.
-//! Completing it moves no part: the object's manifest lists their numbers, their rows stay where they are. The row by id
-//! then keeps the result for a while, so that a repeated Complete answers the same (C10).
+//! Multipart uploads. An upload has a row by age (`u`, for listings), a state row by id (`w`) and
+//! part rows. Completion moves no part: the object's manifest lists their numbers. The state row
+//! then keeps the result for a while, so that a repeated Complete returns it (C10).
 //!
-//! An object may have 10,000 parts of 80 extents each, which no single entry could free without stopping its range for long.
-//! So whatever ends with many parts leaves most of them in their rows, where they are named as before, for the entries
-//! behind it. That they are to go says a row that expires at once, with the beginning of their keys; of those that a Complete
-//! does not name it has the numbers.
+//! An object may have 10,000 parts of 80 extents each, and freeing them in one entry would stall
+//! the range. Most are therefore left in their rows, still referenced, for later entries to free.
+//! An expiry row that is due at once records their key prefix and, for parts that a Complete did
+//! not use, their numbers.
 
 use crate::change::Cause;
 use crate::object::{is_own_success, judge, written};
@@ -29,8 +29,9 @@ use xxhash_rust::xxh3::xxh3_128;
 /// How long the result of a completed upload is kept: S3 clients give up long before.
 const COMPLETED_KEPT_MS: u64 = 7 * 24 * 3600 * 1000;
 const PART_NUMBER_MAX: u16 = 10_000;
-/// How many parts and extents of them are freed at once: an entry stays in the milliseconds. In this crate's tests one, so that
-/// some are left. It is a part of what an entry comes to: another number takes a new version of apply.
+/// The most parts and extents that are freed at once, so that an entry takes milliseconds. This
+/// crate's tests use one, so that some remain. Part of apply: changing it needs a new apply
+/// version.
 const FREED_AT_ONCE: usize = if cfg!(test) { 1 } else { 2048 };
 /// Rows of parts that are read at once to free them: each has up to 3 KiB.
 const PARTS_READ_AT_ONCE: usize = 64;
@@ -167,7 +168,8 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    /// Frees the parts of an upload that has ended, or of an object that it became: some now, and the others by and by.
+    /// Frees the parts of an ended upload or of a multipart object: some now, the rest in later
+    /// entries.
     pub(crate) fn free_parts(
         &mut self,
         at: &KeyPoint,
@@ -180,7 +182,7 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    /// The same of the parts that a completed upload did not take.
+    /// The same for the parts that a completed upload did not use.
     fn free_unused(
         &mut self,
         at: &KeyPoint,
@@ -202,15 +204,16 @@ impl Step<'_, '_> {
         }
     }
 
-    /// Goes on with that. `parts`: how their keys begin; `which`: the row that says which of them go. Gives what it says from
-    /// now on; `None`: none is left.
+    /// Frees more parts. `parts` is their key prefix, and `which` the expiry row's value, which
+    /// selects them. Returns the new value, or `None` if no part is left.
     pub(crate) fn free_more_parts(
         &mut self,
         parts: &[u8],
         which: &[u8],
     ) -> Result<Option<Vec<u8>>, CatalogError> {
         let (at, _) = key::point_of(parts)?;
-        // a backup that was taken in between names them: by this they are told from what was freed before (D2)
+        // The new generation shows that a backup taken in between still references these parts
+        // (D2).
         self.next_generation();
         let Some(UnusedPartsRow(numbers)) = UnusedPartsRow::read(which)? else {
             let are_gone = self.free_some_parts(&at, parts, FREED_AT_ONCE)?;
@@ -220,7 +223,7 @@ impl Step<'_, '_> {
         Ok((!left.is_empty()).then(|| encode(&UnusedPartsRow(left))))
     }
 
-    /// Frees the parts with these numbers until there is no room for more; gives the numbers that are left.
+    /// Frees the listed parts until the budget is spent, and returns the remaining numbers.
     fn free_numbered(
         &mut self,
         at: &KeyPoint,
@@ -233,7 +236,7 @@ impl Step<'_, '_> {
                 return Ok(numbers[place..].to_vec());
             }
             let row = [parts, &number.to_be_bytes()].concat();
-            // the object may have gone meanwhile, and all parts with it
+            // The object may have been removed meanwhile, with all its parts.
             let Some(value) = self.txn.get_bytes(&row)? else { continue };
             room = room.saturating_sub(self.free_row(at, row, &value)?);
         }
@@ -265,7 +268,7 @@ impl Step<'_, '_> {
         }
     }
 
-    /// Frees a part; how much that is: itself, and its extents.
+    /// Frees a part, and returns the cost: one, plus one for each extent.
     fn free_row(
         &mut self,
         at: &KeyPoint,
@@ -325,7 +328,8 @@ impl Step<'_, '_> {
         Ok(bytes)
     }
 
-    /// Judges that the chosen parts are the ones that the gateway read; gives the numbers of those not chosen.
+    /// Checks that the chosen parts are those that the gateway read, and returns the numbers of the
+    /// others.
     pub(crate) fn match_parts(
         &self,
         at: &KeyPoint,

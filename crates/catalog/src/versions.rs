@@ -1,8 +1,8 @@
-//! Versions of a key where its bucket keeps them, or did (`docs/adr/0023`).
+//! The versions of a key in a bucket that has or had versioning (`docs/adr/0023`).
 //!
-//! The current object lies in `c`, older versions and delete markers in `v`, the newest first. Where `c` has nothing, the
-//! first row in `v` is a delete marker, or there is none. A key has at most one version `null`; where that lies in `v`, a
-//! pointer says at which generation.
+//! The current object is in `c`. Older versions and delete markers are in `v`, newest first. If the
+//! key has no row in `c`, its first row in `v`, if any, is a delete marker. A key has at most one
+//! version `null`; if that is in `v`, a pointer row holds its generation.
 
 use crate::change::{Cause, Change, Edit, Move};
 use crate::history::HiddenRow;
@@ -50,7 +50,7 @@ impl Txn<'_> {
         at: &KeyPoint,
         generation: Generation,
     ) -> Result<Option<VersionRow>, CatalogError> {
-        // no version has it: what lies there is the pointer
+        // No version has generation 0. That row is the `null` pointer.
         if generation == Generation(0) {
             return Ok(None);
         }
@@ -58,7 +58,7 @@ impl Txn<'_> {
         value.map(|value| VersionRow::read(&value)).transpose()
     }
 
-    /// At which generation the version `null` of a key is, wherever that lies.
+    /// The generation of the key's version `null`, in either family.
     pub(crate) fn null_generation(
         &self,
         at: &KeyPoint,
@@ -99,8 +99,9 @@ impl Txn<'_> {
         self.newest_from(at, &key::versions(at))
     }
 
-    /// The newest one that is older than a current object. From the beginning on a scan would step over the marks of all newer ones
-    /// that were removed, which is time and again all of them where somebody removes one after the other.
+    /// The newest version that is older than a current object. A scan from the key's start would
+    /// step over the tombstones of all newer versions, again and again if a client deletes them one
+    /// by one.
     fn next_older(
         &self,
         at: &KeyPoint,

@@ -1,22 +1,24 @@
-//! How many bytes the rows of a range's objects take, and around which keys they lie: what a split by size goes by.
+//! Measures the size and key distribution of a range's object rows, for splits by size.
 //!
-//! Rows of one key lie in several families, so that no single walk meets the bytes in the order of keys. Instead every
-//! so many bytes leave a mark at the key where they lie, whatever the family; sorted, the marks show where half of it all is.
+//! The rows of a key are in several families, so no single scan sees the bytes in key order. The
+//! scan instead samples a key at fixed byte intervals in every family. The median of the sorted
+//! samples divides the bytes in half.
 
 use crate::{CatalogError, View, descriptor_in, key, object_intervals};
 use ashlar_types::{KeyPoint, RangeId};
 use std::ops::ControlFlow;
 
-/// What the rows of a range's objects take. Its own rows (results, buckets) are not in it: a split makes them no fewer.
+/// The size of a range's object rows. Its own rows (results, buckets) are excluded, because a split
+/// does not reduce them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Weight {
-    /// Keys and values.
+    /// The total size of keys and values.
     pub bytes: u64,
-    /// In the order of keys, one for each so many bytes.
+    /// Keys sampled at fixed byte intervals, sorted.
     pub marks: Vec<KeyPoint>,
 }
 
-/// Visits every row of a range's objects in a view. `None`: the range has no rows there.
+/// Scans every object row of a range in a view; `None` if the range has no rows there.
 pub fn weigh(
     view: &dyn View,
     id: RangeId,

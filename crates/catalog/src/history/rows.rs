@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Recording {
     pub(crate) revision: u64,
     pub(crate) mode: Mode,
-    /// The number of the latest snapshot, whether or not it succeeded.
+    /// The number of the latest bucket snapshot, whether or not it succeeded.
     pub(crate) snapshot: u64,
     pub(crate) phase: Phase,
     /// The highest count of removed snapshots for which the range has pruned.
@@ -21,7 +21,7 @@ pub(crate) struct Recording {
     pub(crate) floor_ms: u64,
 }
 
-/// The range's part in its latest snapshot.
+/// The range's part in its latest bucket snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Phase {
     /// There is none, or it was interrupted.

@@ -13,8 +13,8 @@ use ashlar_types::{
 const ANSWERS_KEPT: usize = 4096;
 
 impl Root {
-    /// Applies one entry: an outcome for each command, and the rows to write, in one batch with whatever the caller keeps
-    /// under [`crate::system_key`]. After an error this value is to be dropped.
+    /// Applies one entry. Returns each command's outcome, and the rows to write in one batch with
+    /// the caller's rows under [`crate::system_key`]. Drop the root after an error.
     pub fn apply(
         &mut self,
         view: &dyn View,
@@ -43,7 +43,7 @@ impl Root {
         Ok((outcomes, writes))
     }
 
-    /// What was written, and the hashes behind it.
+    /// Returns the writes, and updates the hashes.
     pub(super) fn finish(&mut self, txn: Txn<'_>) -> Result<Writes, CatalogError> {
         for (row, written) in &txn.written().0 {
             if let Some(hash) = self.partial_hash(row) {
@@ -153,7 +153,7 @@ impl Root {
                 self.advance_time(txn, *now_ms);
                 Ok(done())
             }
-            // nothing has ever proposed it: voters change by moves
+            // No release has proposed this. Voters change through replica moves.
             RootOp::SetVoters { .. } => Err(RootRefusal::NoSuchRange),
             RootOp::BeginMove(step) => {
                 self.change_group(txn, |map| crate::placed::begin_move(map, step))
@@ -163,7 +163,7 @@ impl Root {
             RootOp::ReviveDisks { base, disks } => self.revive_disks(txn, *base, disks),
             RootOp::SetMountPoints { node, paths } => self.set_mount_points(txn, *node, paths),
             RootOp::JudgeDisk { disk, from, to } => self.judge_disk(txn, *disk, *from, *to),
-            // as that of a node: the log's own number of this entry, which no other has
+            // Like a node id, the id derives from the log index, so it is unique.
             RootOp::ReserveRange => Ok(RootOutcome::Range(RangeId(id))),
             RootOp::Split(done) => self.split(txn, done),
             RootOp::BeginReplicaMove { voters, step } => self.begin_replica_move(txn, voters, step),
@@ -245,7 +245,8 @@ impl Root {
         }
     }
 
-    /// Whoever has joined or booted since all were asked may know less: each of that is a new epoch of the map.
+    /// Requires an unchanged map epoch: a node that has joined or booted since all nodes were
+    /// polled may support only older versions.
     fn raise_apply_versions(
         &mut self,
         txn: &mut Txn<'_>,

@@ -44,7 +44,8 @@ impl Root {
         self.store_initial_settings(txn, name, id, settings)
     }
 
-    /// Whoever asks again is given what is there already: its ranges may not all have been told.
+    /// A repeated request returns the existing state, because some ranges may not have received it
+    /// yet.
     pub(super) fn set_versioning(
         &mut self,
         txn: &mut Txn<'_>,
@@ -63,7 +64,8 @@ impl Root {
         Ok(self.turn_bucket(txn, bucket, BucketState::Open))
     }
 
-    /// A second begin is told to wait; its gateway may go on with the first one's epoch. A resend is known by its nonce.
+    /// A second deletion is told to wait, and its gateway may continue with the first one's epoch.
+    /// A retry is recognised by its nonce.
     pub(super) fn delete_begin(
         &mut self,
         txn: &mut Txn<'_>,

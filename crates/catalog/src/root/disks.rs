@@ -6,7 +6,7 @@ use crate::txn::Txn;
 use ashlar_types::{Disk, DiskId, DiskState, Epoch, Removal, RootRefusal};
 
 impl Root {
-    /// Between two boots of its node: the next one tells of it among the others.
+    /// Adds a disk to a running node. The node's next boot reports it with the others.
     pub(super) fn add_disk(&mut self, txn: &mut Txn<'_>, disk: &Disk) -> Judged {
         if !self.map.nodes.contains_key(&disk.node) {
             return Err(RootRefusal::NoSuchNode(disk.node));
@@ -47,7 +47,7 @@ impl Root {
         Ok(done())
     }
 
-    /// A judgement may come late: what it was judged from must still be so.
+    /// Compare-and-set, because the decision may be stale when it is applied.
     pub(super) fn judge_disk(
         &mut self,
         txn: &mut Txn<'_>,
@@ -62,7 +62,7 @@ impl Root {
         self.set_disk_state(txn, id, to)
     }
 
-    /// All of them or none: who decided it saw how many would be lost at once.
+    /// All or nothing, because the decision took account of how many disks would be lost together.
     pub(super) fn lose_disks(
         &mut self,
         txn: &mut Txn<'_>,

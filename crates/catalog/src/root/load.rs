@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 impl Root {
-    /// A root before its bootstrap, and the rows that make it.
+    /// A root before its bootstrap, and its initial rows.
     pub fn create() -> (Self, Writes) {
         let mut root = Self::empty();
         let (row, value) = (row_key(field::HEAD, &[]), encode(&root.head));
@@ -27,12 +27,12 @@ impl Root {
         (root, writes)
     }
 
-    /// The root as its rows in `view` say; `None`: it has none there.
+    /// Loads the root from `view`; `None` if it has no rows there.
     pub fn load(view: &dyn View) -> Result<Option<Self>, CatalogError> {
         Self::load_knowing(view, KNOWN_VERSIONS.root)
     }
 
-    /// As `load`, by a binary that knows versions up to `known`.
+    /// Like `load`, as a binary that supports apply versions up to `known`.
     pub fn load_knowing(view: &dyn View, known: u32) -> Result<Option<Self>, CatalogError> {
         let txn = Txn::new(view);
         let mut root = Self::empty();
@@ -50,7 +50,7 @@ impl Root {
         root.knowing(known).map(Some)
     }
 
-    /// The same, applied by a binary that knows versions up to `known`.
+    /// Limits the supported apply versions to `known`.
     pub fn knowing(mut self, known: u32) -> Result<Self, CatalogError> {
         self.known = known;
         self.check_known().map(|()| self)

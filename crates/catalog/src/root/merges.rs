@@ -1,7 +1,8 @@
-//! Ranges that end, in the directory of ranges (`docs/adr/0025`).
+//! Records merges in the range directory (`docs/adr/0025`).
 //!
-//! A range that has ended is held by nobody: so its replicas leave their nodes, also one that was away meanwhile, however
-//! long. That is remembered for ever; what the range leaves, only until its neighbour has its keys.
+//! An ended range has no voters, so nodes remove its replicas. It is recorded permanently, so that
+//! this also works on a node that was offline for any length of time. Its merge state is kept only
+//! until its neighbour has taken its keys.
 
 use super::rows::{EndedRow, field, row_key};
 use super::{Judged, Root, done};
@@ -9,7 +10,7 @@ use crate::txn::Txn;
 use ashlar_types::{Estate, MergeDone, RangeDescriptor, RangeId, RangeReplicas, RootRefusal};
 
 impl Root {
-    /// The directory has it as it was: it was told of all splits before. Told twice, it changes nothing.
+    /// The directory must already have all earlier splits of the range. Idempotent.
     pub(super) fn end_range(&mut self, txn: &mut Txn<'_>, estate: &Estate) -> Judged {
         let id = estate.range.id;
         if self.ended.contains_key(&id) {
@@ -20,7 +21,7 @@ impl Root {
             return Err(RootRefusal::NoSuchRange);
         }
         let held_by_nobody = RangeDescriptor { voters: Vec::new(), ..known.clone() };
-        // from here on the ranges differ
+        // From now on, ranges can have different voters.
         if self.root_voters.is_none() {
             let voters = self.root_voters();
             self.put_voters(txn, RangeId::ROOT, voters);
@@ -33,7 +34,7 @@ impl Root {
         Ok(done())
     }
 
-    /// Compare-and-set on the epoch of the range that has grown, as for splits. Told twice, it changes nothing.
+    /// Compare-and-set on the epoch of the surviving range, as for splits. Idempotent.
     pub(super) fn merge(&mut self, txn: &mut Txn<'_>, merged: &MergeDone) -> Judged {
         let MergeDone { base, whole, gone } = merged;
         let known = self.ranges.get(&whole.id).ok_or(RootRefusal::NoSuchRange)?;
@@ -69,7 +70,7 @@ impl Root {
         self.ended.insert(id, estate);
     }
 
-    /// Those whose keys are another range's by now.
+    /// The ended ranges whose keys a neighbour has taken.
     pub(super) fn merged(&self) -> impl Iterator<Item = RangeReplicas> {
         let merged = self.ended.keys().filter(|id| !self.ranges.contains_key(id));
         merged.filter_map(|&id| self.replicas_of(id))

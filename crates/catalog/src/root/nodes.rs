@@ -26,7 +26,7 @@ impl Root {
             return Err(RootRefusal::NoSuchRange);
         }
         if let Some(node) = nodes.iter().find(|node| node.id.0 >= IDS_PER_ENTRY) {
-            // Ids from there on are given by the log.
+            // Higher ids are assigned from the log index.
             return Err(RootRefusal::NoSuchNode(node.id));
         }
         self.head.cluster = Some(cluster);
@@ -60,7 +60,7 @@ impl Root {
         Ok(done())
     }
 
-    /// A token admits once.
+    /// A join token is valid once.
     pub(super) fn take_token(
         &mut self,
         txn: &mut Txn<'_>,
@@ -130,7 +130,7 @@ impl Root {
         let map = self.change_map();
         map.nodes.insert(id, node);
         for disk in disks {
-            // What the cluster knows of a disk's health outlives a boot: a dead disk stays dead (C6).
+            // A disk's state survives a boot: a dead disk stays dead (C6).
             let state = map.disks.get(&disk.id).map_or(DiskState::Healthy, |known| known.state);
             let disk = Disk { state, ..disk.clone() };
             put_disk(txn, &disk);

@@ -1,4 +1,4 @@
-//! Work behind the foreground that stands still, because an operator wants it so (`docs/adr/0031`).
+//! Background work that an operator has paused (`docs/adr/0031`).
 
 use super::Root;
 use super::rows::{field, row_key};
@@ -6,7 +6,7 @@ use crate::txn::Txn;
 use ashlar_types::{Pause, Pauses, WorkKind};
 
 impl Root {
-    /// What is paused now. A pause that was to end by itself has ended when cluster time says so: no entry is needed.
+    /// The pauses in effect. A timed pause expires by cluster time, without a log entry.
     pub(super) fn pauses_now(&self) -> Pauses {
         let goes_on = |pause: &&Pause| pause.until_ms.is_none_or(|end| end > self.head.time_ms);
         Pauses(self.pauses.0.iter().filter(goes_on).copied().collect())
@@ -28,7 +28,7 @@ impl Root {
         self.put_pause(txn, kind, None);
     }
 
-    /// The row has what is paused now, and no row is there while nothing is.
+    /// The row holds the pauses in effect, and is removed when there are none.
     fn put_pause(&mut self, txn: &mut Txn<'_>, kind: WorkKind, pause: Option<Pause>) {
         let Pauses(mut pauses) = self.pauses_now();
         pauses.retain(|known| known.kind != kind);

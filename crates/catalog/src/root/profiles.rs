@@ -1,7 +1,8 @@
-//! Profiles of buckets: which bucket has one of its own, groups for it, and the end of groups that nobody needs
+//! Per-bucket storage profiles, their placement groups, and the removal of unused groups
 //! (`docs/adr/0030`).
 //!
-//! Invariant: of every profile that a bucket has, groups are open. So whoever knows the map can write what it says.
+//! Invariant: every profile that a bucket uses has open groups, so any holder of the cluster map
+//! can write to the bucket.
 
 use super::rows::{GroupRow, field, row_key};
 use super::{Judged, Root};
@@ -25,7 +26,7 @@ impl Versioned for ProfileRow {
     const VERSION: u8 = 1;
 }
 
-/// Every group that was struck off lies below it.
+/// Every removed group has a lower id.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GroupFloorRow(pub(crate) PgId);
 
@@ -35,7 +36,8 @@ impl Versioned for GroupFloorRow {
 }
 
 impl Root {
-    /// One entry for the profile and its groups: between the two, new content would have no place to go to.
+    /// Sets the profile and opens its groups in one entry, so that new content can always be
+    /// placed.
     pub(super) fn set_profile(
         &mut self,
         txn: &mut Txn<'_>,
@@ -95,7 +97,8 @@ impl Root {
         Ok(())
     }
 
-    /// Also with its bucket. The groups stay as they are: whoever plans sees that nobody needs them.
+    /// Also called when the bucket is deleted. The groups remain until the planner finds them
+    /// unused.
     pub(super) fn remove_profile(&mut self, txn: &mut Txn<'_>, bucket: BucketId) {
         if self.map.profiles.contains_key(&bucket) {
             self.change_map().profiles.remove(&bucket);
@@ -103,8 +106,8 @@ impl Root {
         }
     }
 
-    /// All of them or none. What was closed may have been opened again, or have begun to move, since it was found empty: that
-    /// is another epoch.
+    /// Removes all the groups or none. The epoch check detects a group that was reopened or began
+    /// to move after it was found empty.
     pub(super) fn strike_off_groups(
         &mut self,
         txn: &mut Txn<'_>,

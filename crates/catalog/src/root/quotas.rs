@@ -1,7 +1,8 @@
-//! Quotas of buckets: how much is granted, and the step that changes it (`docs/adr/0027`).
+//! Bucket quotas: the bytes granted to ranges, and the step that changes them (`docs/adr/0027`).
 //!
-//! Invariant (D7): where no limit was set below what is used, what is granted is no more than the limit; and it is never less
-//! than the sum of the slices. For a grant counts from the moment when it is noted, by being the only step under way.
+//! Invariant (D7): the granted total is never less than the sum of the slices, and does not exceed
+//! the limit unless the limit was set below the usage. A grant counts from the moment it is
+//! recorded, because only one step is in progress at a time.
 
 use super::rows::{RetainedQuotaRow, field, row_key};
 use super::{Judged, Root};
@@ -13,12 +14,13 @@ use ashlar_types::{
 };
 
 impl Root {
-    /// Of a bucket that is known.
+    /// The quota of an existing bucket.
     pub(super) fn quota(&self, bucket: BucketId) -> BucketQuota {
         self.quotas.get(&bucket).cloned().unwrap_or_else(|| BucketQuota::none(bucket))
     }
 
-    /// The ranges have to hear of it where they begin or end to be limited, or hold too much.
+    /// Starts a walk over the ranges if a limit is added or removed, or is now below the granted
+    /// total.
     pub(super) fn set_quota(
         &mut self,
         txn: &mut Txn<'_>,
@@ -67,7 +69,7 @@ impl Root {
         Ok(self.put_quota(txn, quota))
     }
 
-    /// Whoever ends a step has seen the range's answer; a second one is late.
+    /// The caller has the range's result. A second completion of the same step is refused as stale.
     pub(super) fn end_slice_step(
         &mut self,
         txn: &mut Txn<'_>,
@@ -84,7 +86,8 @@ impl Root {
         match next.filter(|next| quota.walks && next.bucket == bucket && **next > step.at) {
             Some(next) => begin(&mut quota, next.clone(), step.change),
             None => {
-                // no range has a slice any more; one that has ended before its answer arrived never says so
+                // No range has a slice now, but one that ended before its result arrived never
+                // reports that.
                 if step.change == SliceChange::End && self.versions.root >= ENDED_QUOTAS.root {
                     quota.granted = 0;
                 }
@@ -94,7 +97,7 @@ impl Root {
         Ok(self.put_quota(txn, quota))
     }
 
-    /// The quota, if nothing of it is under way and this was its latest step.
+    /// The quota, if no step is in progress and `after` was the latest one.
     fn settled_quota(&self, bucket: BucketId, after: u64) -> Result<BucketQuota, RootRefusal> {
         if !self.bucket_index.contains(bucket) {
             return Err(RootRefusal::NoSuchBucket);

@@ -9,8 +9,8 @@ use ashlar_types::{
 use std::collections::BTreeSet;
 
 impl Root {
-    /// Compare-and-set on the epoch of the range that was split: its sides come in the order of their epochs, whoever
-    /// tells of them, and however often.
+    /// Compare-and-set on the parent's epoch, so that splits are recorded in order, however often
+    /// they are reported.
     pub(super) fn split(&mut self, txn: &mut Txn<'_>, done: &SplitDone) -> Judged {
         let SplitDone { left, right } = done;
         let known = self.ranges.get(&left.id).ok_or(RootRefusal::NoSuchRange)?;
@@ -28,12 +28,13 @@ impl Root {
         if !is_next || right.id == RangeId::ROOT || self.ranges.contains_key(&right.id) {
             return Err(RootRefusal::NoSuchRange);
         }
-        // who holds it is said here and not there: the range does not know of what has moved since it began
+        // The directory's voters are authoritative: the range's descriptor does not reflect replica
+        // moves.
         let voters = known.voters.clone();
         for side in [left, right] {
             self.put_range(txn, RangeDescriptor { voters: voters.clone(), ..side.clone() });
         }
-        // whether the members of the right side are those of before the move or behind it, its leader finds out
+        // The child inherits the move. Its leader finds out whether its members predate the move.
         if let Some(step) = self.moves.get(&left.id).cloned() {
             self.put_move(txn, ReplicaMove { range: right.id, ..step });
         }

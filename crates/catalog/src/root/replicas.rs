@@ -1,7 +1,8 @@
-//! Which nodes hold each range, and the moves of their replicas (`docs/adr/0021`).
+//! The nodes that hold each range, and replica moves (`docs/adr/0021`).
 //!
-//! The directory says who is to hold a range; its leader makes the members so, and only then the directory takes the
-//! new ones for its voters. One move a range at a time, each judged by the voters from which it was decided.
+//! The directory records a move, the range's leader changes the membership, and only then does the
+//! directory record the new voters. A range has one move at a time, validated against the voters on
+//! which it was decided.
 
 use super::rows::{DrainedRow, RootVotersRow, field, row_key};
 use super::{Judged, Root, done};
@@ -12,8 +13,8 @@ use ashlar_types::{
 };
 use std::collections::BTreeSet;
 
-/// Whether the directory is made of such rows. Of these alone, by all releases alike: a caller keeps what one of them has made,
-/// and asks the next one whether it has changed.
+/// Whether the row is part of the replica directory. All releases must derive the directory from
+/// exactly these rows, because a caller may validate its cached copy against another release.
 pub(super) fn is_of_directory(row: &[u8]) -> bool {
     let made_of =
         [field::RANGE, field::REPLICA_MOVE, field::ROOT_VOTERS, field::DRAINED, field::ENDED];
@@ -50,7 +51,7 @@ impl Root {
         RootAnswer::ReplicasUnless { state, directory }
     }
 
-    /// Those of all ranges, until the first move begins.
+    /// The root's voters. Until the first move, all ranges have the same.
     pub(super) fn root_voters(&self) -> Vec<NodeId> {
         let first = || self.ranges.values().next().map(|range| range.voters.clone());
         self.root_voters.clone().or_else(first).unwrap_or_default()
@@ -60,7 +61,7 @@ impl Root {
         if range == RangeId::ROOT {
             return Ok(self.root_voters());
         }
-        // one that has ended comes to nobody any more
+        // An ended range gets no new replicas.
         let known = self.ranges.get(&range).filter(|known| !known.voters.is_empty());
         known.map(|known| known.voters.clone()).ok_or(RootRefusal::NoSuchRange)
     }
@@ -82,7 +83,7 @@ impl Root {
     ) -> Judged {
         let known = self.voters(step.range)?;
         match self.moves.get(&step.range) {
-            // told twice
+            // A repeated command.
             Some(moving) if moving == step && known == voters => return Ok(done()),
             None if known == voters => {}
             _ => return Err(self.stale(step.range)),
@@ -128,7 +129,7 @@ impl Root {
         }
     }
 
-    /// Told twice, it changes nothing.
+    /// Idempotent.
     pub(super) fn end_replica_move(&mut self, txn: &mut Txn<'_>, step: &ReplicaMove) -> Judged {
         let known = self.voters(step.range)?;
         let wanted = step.done_to(&known);
@@ -170,7 +171,7 @@ impl Root {
         Ok(done())
     }
 
-    /// It never comes back as itself: its id is never given again, and a boot of it is refused.
+    /// Removal is permanent: the id is never reused, and a boot under it is refused.
     pub(super) fn remove_node(&mut self, txn: &mut Txn<'_>, node: NodeId) -> Judged {
         if !self.map.nodes.contains_key(&node) {
             return Err(RootRefusal::NoSuchNode(node));

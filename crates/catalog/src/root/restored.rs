@@ -1,4 +1,4 @@
-//! The root of a backup, before a cluster goes on from it (see `crate::restored`).
+//! The root's part of `crate::restored`.
 
 use super::disks::put_disk;
 use super::nodes::put_node;
@@ -13,8 +13,9 @@ use ashlar_types::{
 use std::sync::Arc;
 
 impl Root {
-    /// Goes on from a backup, or with the places of a newer map. Placement groups stay at their epochs: by those disks tell what
-    /// has come to them since, and keep it.
+    /// Restores the root from a metadata backup, with the placement of a newer map if there is one.
+    /// Placement groups keep their epochs, by which disks recognise and keep shards that arrived
+    /// later.
     pub(crate) fn restore(
         &mut self,
         view: &dyn View,
@@ -46,8 +47,7 @@ impl Root {
         self.finish(txn)
     }
 
-    /// Nodes, disks and groups have come and gone since the backup, and slots have moved: all of them are as a newer map says.
-    /// Which buckets there are, the backup says.
+    /// Takes nodes, disks and groups from a newer map. The buckets remain those of the backup.
     fn take_places(&mut self, txn: &mut Txn<'_>, newer: &ClusterMap) {
         let old = std::mem::take(Arc::make_mut(&mut self.map));
         let nodes = old.nodes.keys().map(|id| row_key(field::NODE, &id.0.to_be_bytes()));
@@ -82,7 +82,7 @@ impl Root {
         self.map = Arc::new(map);
     }
 
-    /// One node holds them all; what is missing to the number of replicas that are wanted comes as to any cluster of one.
+    /// Assigns all ranges to one node. Further replicas are added as in any single-node cluster.
     fn restore_ranges(&mut self, txn: &mut Txn<'_>, restoration: Restoration) {
         let moving: Vec<RangeId> = self.moves.keys().copied().collect();
         moving.into_iter().for_each(|range| self.remove_move(txn, range));
@@ -102,7 +102,8 @@ impl Root {
         }
     }
 
-    /// Sessions may have ended, and tokens have been used, in the time that the backup lacks.
+    /// Ends all sessions and join tokens, because they may have ended or been used after the
+    /// backup.
     fn end_what_was_open(&mut self, txn: &mut Txn<'_>, restoration: Restoration) {
         for session in self.sessions.keys().copied().collect::<Vec<_>>() {
             self.end_session(txn, session);

@@ -58,7 +58,7 @@ pub(super) struct RootHead {
     pub(super) next_answer: u64,
 }
 
-/// A gateway's term of office.
+/// A gateway session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Session {
     pub(super) node: NodeId,
@@ -90,7 +90,7 @@ pub(super) struct VoterPolicyRow(pub(super) bool);
 pub(super) struct DrainedRow(pub(super) NodeId);
 #[derive(Serialize, Deserialize)]
 pub(super) struct ApplyVersionsRow(pub(super) ApplyVersions);
-/// A range that has ended; what it leaves, until its keys are another's.
+/// An ended range, with its merge state until a neighbour has taken its keys.
 #[derive(Serialize, Deserialize)]
 pub(super) struct EndedRow(pub(super) Option<Box<Estate>>);
 #[derive(Serialize, Deserialize)]
@@ -151,7 +151,7 @@ pub fn root_owned_intervals() -> Vec<KeySpan> {
     vec![interval()]
 }
 
-/// Visits every row of the root in key order: what a snapshot file holds.
+/// Visits every row of the root in key order, for a Raft snapshot.
 pub fn root_export(
     view: &dyn View,
     visit: &mut dyn FnMut(&[u8], &[u8]),

@@ -31,7 +31,7 @@ impl Root {
         }
     }
 
-    /// A node that has booted again has none of the sessions of its earlier lives: nobody else would end them.
+    /// Ends the sessions of a rebooted node's earlier incarnations, which nothing else would end.
     pub(super) fn end_earlier_sessions(
         &mut self,
         txn: &mut Txn<'_>,
