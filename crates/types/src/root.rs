@@ -35,15 +35,16 @@ pub enum RootOp {
     Join {
         /// SHA-256 of the token.
         token: [u8; 32],
-        /// 0: the token expires by cluster time. Earlier releases say the proposer's wall clock, and the later of both counts.
+        /// 0: the token expires by cluster time. Earlier releases send the proposer's wall clock,
+        /// and the later of the two times applies.
         now_ms: u64,
-        /// What people call it.
+        /// The display name.
         name: String,
-        /// Where it stands.
+        /// The failure domain.
         zone: String,
-        /// Where it is reached.
+        /// The address of the internal port.
         address: String,
-        /// What it does.
+        /// The node's roles.
         roles: Vec<Role>,
     },
     /// A node has booted: its incarnation (which must grow), its address and zone now.
@@ -54,7 +55,7 @@ pub enum RootOp {
         incarnation: u64,
         /// Where it is reached now.
         address: String,
-        /// Its disks as they were found: new ones are added, known ones must have grown in incarnation.
+        /// The disks found at boot. New ones are added; known ones must have a higher incarnation.
         disks: Vec<Disk>,
     },
     /// A disk is suspected, dead, or well again.
@@ -90,7 +91,7 @@ pub enum RootOp {
         name: BucketName,
         /// The bucket under that name.
         bucket: BucketId,
-        /// The epoch that this deletion's begin gave: another deletion's end is refused.
+        /// The epoch assigned when this deletion began. A command from another deletion is refused.
         epoch: Epoch,
     },
     /// A range was not empty: the bucket lives on, under a later epoch.
@@ -99,17 +100,17 @@ pub enum RootOp {
         name: BucketName,
         /// The bucket under that name.
         bucket: BucketId,
-        /// The epoch that this deletion's begin gave: another deletion's end is refused.
+        /// The epoch assigned when this deletion began. A command from another deletion is refused.
         epoch: Epoch,
     },
-    /// A gateway's term of office. The session's id is the log index of this entry.
+    /// Opens a gateway session. Its id is the log index of this entry.
     OpenSession {
         /// The gateway's node.
         node: NodeId,
         /// Its incarnation.
         incarnation: u64,
     },
-    /// A session has ended, by itself or by its lease. Fencing it in the ranges follows.
+    /// A session was closed, or its lease expired. The ranges fence it afterwards.
     EndSession {
         /// The session.
         session: SessionId,
@@ -124,31 +125,31 @@ pub enum RootOp {
         /// The range as it is now: same id and interval, next epoch.
         range: RangeDescriptor,
     },
-    /// A slot begins to move; or, where the disk that it was moving to is lost, to move elsewhere. New shards of it go
-    /// to the target from now on, and its home keeps what it has.
+    /// Starts a slot's move, or redirects it if its target is lost. New shards go to the target;
+    /// the assigned disk keeps the existing ones.
     BeginMove(SlotMove),
-    /// The target has all that counts: it is the slot's home from now on.
+    /// Completes a move: the target has all live shards, and becomes the slot's assigned disk.
     Switch(SlotMove),
     /// Disks are declared dead together, as decided from the map at this epoch.
     LoseDisks {
-        /// The map's epoch: another one refuses it.
+        /// The expected map epoch. The command is refused at any other.
         base: Epoch,
         /// The disks.
         disks: Vec<DiskId>,
     },
-    /// What the cluster itself has found of a disk, whether it is suspect or well again: refused where somebody has put
-    /// it into another state since, whose word counts more.
+    /// An automatic change between healthy and suspect. Refused if the state has changed since, so
+    /// that an operator's decision takes precedence.
     JudgeDisk {
         /// The disk.
         disk: DiskId,
-        /// In which it was when it was judged.
+        /// The expected state.
         from: DiskState,
         /// From now on.
         to: DiskState,
     },
     /// An id for a range, never used before.
     ReserveRange,
-    /// A range has split: both sides take its place. What is known already changes nothing.
+    /// Replaces a split range with both sides in the directory. Idempotent.
     Split(SplitDone),
     /// A replica of a range begins to move. Refused unless these are the range's voters, and none of its replicas moves.
     BeginReplicaMove {
@@ -161,26 +162,26 @@ pub enum RootOp {
     EndReplicaMove(ReplicaMove),
     /// The move is given up: the voters remain what they were.
     CancelReplicaMove(ReplicaMove),
-    /// From now on a node is to hold no replicas; or it may again.
+    /// Starts or stops draining a node's replicas.
     DrainReplicas {
         /// The node.
         node: NodeId,
         /// Whether they are to leave it.
         drain: bool,
     },
-    /// A node is struck off for good. Refused while it has disks or replicas.
+    /// Removes a node for good. Refused while it has disks or replicas.
     RemoveNode(NodeId),
-    /// The root applies by this version from the next entry on, and ranges may be raised to theirs: every node that may
-    /// hold a replica knows them. Refused unless the cluster map is at the epoch at which all were asked: a node that
-    /// has joined or booted since may know less.
+    /// Raises the root's apply version from the next entry on, and the limit for the ranges. Every
+    /// node that may hold a replica must support them. Refused if the map epoch has changed since
+    /// the nodes were polled, because a node that joined or rebooted may be older.
     RaiseApplyVersions {
-        /// The map's epoch then.
+        /// The map epoch at which the nodes were polled.
         base: Epoch,
-        /// To these. Never back.
+        /// The new versions. They never decrease.
         to: ApplyVersions,
     },
-    /// From now on a bucket keeps versions, or keeps none of what is written from now on. It has a later epoch; the ranges
-    /// are told by whoever asks this.
+    /// Enables or suspends versioning, and raises the bucket's epoch. The caller updates the
+    /// ranges.
     SetVersioning {
         /// Its name.
         name: BucketName,
@@ -189,17 +190,18 @@ pub enum RootOp {
         /// Never back to `Off`.
         versioning: Versioning,
     },
-    /// A disk has come into a node that runs. Told again it changes nothing.
+    /// Adds a disk to a running node. Idempotent.
     AddDisk(Disk),
-    /// From now on a bucket may hold so many bytes. Its ranges are told step by step: see [`BucketQuota::step`].
+    /// Sets a bucket's quota. It reaches the ranges in steps: see [`BucketQuota::step`].
     SetQuota {
         /// Its name.
         name: BucketName,
         /// The bucket under that name.
         bucket: BucketId,
-        /// The latest step as it was seen: refused where another has begun since, or this one has not ended.
+        /// The latest step that the caller saw. Refused if that step is pending, or a later one has
+        /// begun.
         after: u64,
-        /// `None`: as many as there is room for.
+        /// The limit in bytes; `None` for unlimited.
         limit: Option<u64>,
     },
     /// Begins to change the slice of a range. Refused where that grants more than is free.
@@ -219,7 +221,7 @@ pub enum RootOp {
         bucket: BucketId,
         /// The step.
         number: u64,
-        /// What it came to.
+        /// The result.
         changed: SliceChanged,
         /// Where the range ends; `None`: it has the last keys of the bucket.
         next: Option<KeyPoint>,
@@ -228,11 +230,12 @@ pub enum RootOp {
     EndSparing,
     /// The backup that began at these generations is complete, and its hold replaces those of earlier backups.
     KeepGarbage(Vec<KeptFrom>),
-    /// A range has ended: nobody is to hold it any more. What it leaves is kept until its neighbour has its keys.
+    /// A range has ended, and its replicas can be removed. The root keeps its merge state until the
+    /// neighbour has taken its keys.
     EndRange(Box<Estate>),
-    /// A range has taken the keys of one that has ended. What is known already changes nothing.
+    /// Records that a range has taken the keys of an ended one. Idempotent.
     Merge(MergeDone),
-    /// From now on a bucket has a profile of its own, or that of the cluster again. Asked again it changes nothing.
+    /// Sets a bucket's profile, or returns it to the cluster's default. Idempotent.
     SetProfile {
         /// Its name.
         name: BucketName,
@@ -240,31 +243,32 @@ pub enum RootOp {
         bucket: BucketId,
         /// `None`: that of the cluster.
         profile: Option<Profile>,
-        /// The map's epoch from which the groups were computed: another one refuses them.
+        /// The map epoch from which the groups were computed. They are refused at any other.
         base: Epoch,
-        /// Groups of that profile that are new. Those that took nothing any more take extents again.
+        /// New groups for the profile. Its closed groups reopen.
         added: Vec<PlacementGroup>,
     },
-    /// Groups are struck off that take no new extents and have none: all of their homes have said so at this epoch of the
-    /// group, and take nothing under an older one. What is gone already changes nothing.
+    /// Removes closed, empty groups. All their assigned disks have confirmed that at the given
+    /// group epoch, and refuse writes under an older one. Idempotent.
     StrikeOffGroups(Vec<(PgId, Epoch)>),
-    /// Work of a kind stands still from now on, in place of how it was paused before.
+    /// Pauses a kind of background job, replacing any earlier pause.
     PauseWork {
         /// The kind.
         kind: WorkKind,
         /// For so long, by cluster time; `None`: until it is resumed.
         for_ms: Option<u64>,
-        /// Also what survives no further failure.
+        /// Also pauses work on data that has no fault tolerance left.
         all: bool,
     },
     /// Work of a kind goes on.
     ResumeWork(WorkKind),
-    /// The disk to which a slot moves takes nothing more, and all that it had of the slot is where the slot is to go
-    /// instead; that may be its home, and then the move is over. Only the node of that disk can know it.
+    /// Redirects a move whose target takes no more writes and has passed the slot's shards to the
+    /// new target. If that is the assigned disk, the move ends. Only the old target's node can know
+    /// this.
     TurnMove {
         /// Where the slot goes from now on.
         step: SlotMove,
-        /// The start of the node that says so: a later one may have taken more.
+        /// The incarnation of the reporting node. A later one may have accepted more shards.
         incarnation: u64,
     },
     /// Sets or removes one setting of a bucket.
@@ -372,7 +376,7 @@ pub struct RootCommand {
     pub op: RootOp,
 }
 
-/// What a root command came to.
+/// The outcome of a root command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootOutcome {
     /// It was applied.
@@ -462,7 +466,7 @@ pub enum RootRefusal {
     /// Another slot of the group moves, or this one moves elsewhere.
     #[error("{0} is moving a slot: one at a time")]
     AlreadyMoving(PgId),
-    /// A disk goes from this state to that one never.
+    /// This state transition is not allowed.
     #[error("disk {disk} is {from:?} and cannot become {to:?}")]
     BadDiskState {
         /// The disk.
@@ -485,7 +489,7 @@ pub enum RootRefusal {
         /// What moves.
         moving: Option<ReplicaMove>,
     },
-    /// The node has something that others would miss.
+    /// The node still holds something that the cluster needs.
     #[error("{node} still has {what}: drain the node and remove its disks first")]
     NodeInUse {
         /// The node.
@@ -493,7 +497,7 @@ pub enum RootRefusal {
         /// What it has.
         what: String,
     },
-    /// The members would not be ones that a range can have.
+    /// The resulting membership would be invalid.
     #[error("{range} cannot have these replicas: {why}")]
     BadReplicas {
         /// The range.
@@ -501,7 +505,7 @@ pub enum RootRefusal {
         /// Why.
         why: String,
     },
-    /// The quota is not as it was seen, or what was asked does not go with it.
+    /// The quota has changed since the caller read it, or does not allow the request.
     #[error("the bucket's quota changed concurrently (now at step {known}): try again")]
     StaleQuota {
         /// Its latest step.
@@ -560,7 +564,7 @@ pub struct Bucket {
     pub owner: String,
     /// When it was created, in milliseconds since 1970.
     pub created_ms: u64,
-    /// What the ranges judge by. `Fenced`: its deletion is under way.
+    /// The state that the ranges enforce. `Fenced` while the bucket is being deleted.
     pub row: BucketRow,
 }
 
@@ -594,7 +598,7 @@ pub enum RootQuery {
     Bucket(BucketName),
     /// All buckets, by name.
     Buckets {
-        /// Behind this name.
+        /// The page starts after this name.
         after: Option<String>,
         /// At most so many.
         limit: u32,
@@ -607,27 +611,28 @@ pub enum RootQuery {
     LivingSessions,
     /// Where the replicas of all ranges are, the root's among them, and which of them move.
     Replicas,
-    /// By which versions the cluster applies.
+    /// The cluster's apply versions.
     ApplyVersions,
     /// The quota of a bucket.
     Quota(BucketId),
     /// Cluster time.
     Time,
-    /// Whose extents no audit may collect.
+    /// The sessions whose unreferenced extents audits must not collect.
     Spared,
     /// Which garbage stays on the disks.
     KeptGarbage,
-    /// What a range has left that has ended, and whose keys nobody has taken yet.
+    /// The merge state of an ended range whose keys have not been taken over yet.
     Estate(RangeId),
-    /// The cluster map with all that is not in its bytes, if it is newer than this.
+    /// The [`WholeMap`], if it is newer than the caller's.
     WholeMap {
         /// The epoch that the caller has.
         newer_than: Option<Epoch>,
     },
     /// What is paused.
     Pauses,
-    /// As `Replicas`, unless the directory is in this state; `None`: the caller has none. Nobody sends it, for an earlier release
-    /// would refuse it: a `Replicas` that comes with the state that its sender has is taken for it.
+    /// Like `Replicas`, but omits the directory if it has this state; `None` if the caller has no
+    /// copy. Earlier releases would refuse it, so callers send `Replicas` with the state attached,
+    /// and the server translates that.
     ReplicasUnless(Option<u128>),
     /// One setting of a bucket.
     Setting {
@@ -691,7 +696,7 @@ pub enum RootAnswer {
     NotBootstrapped,
     /// Open sessions.
     LivingSessions {
-        /// Every session that was opened lies below it, every later one will not.
+        /// All sessions opened so far are below this, and no later one will be.
         floor: SessionId,
         /// Those that are open, by id.
         sessions: Vec<LivingSession>,
@@ -704,20 +709,20 @@ pub enum RootAnswer {
     Quota(BucketQuota),
     /// Cluster time, in milliseconds since 1970; 0: there is none yet.
     Time(u64),
-    /// Extents of sessions below this one are collected by no audit, though nothing names them: the cluster goes on from a
-    /// backup, and they may be all that is left of what was written since. 0: there are none.
+    /// Audits must not collect unreferenced extents of sessions below this one. After a restore,
+    /// they may be the only remains of writes since the backup. 0: none.
     Spared(SessionId),
-    /// What was freed behind these stays: a backup names it.
+    /// Extents freed after these generations are retained, because a backup references them.
     KeptGarbage(Vec<KeptFrom>),
-    /// `None`: it has not ended, or its keys are another's by now.
+    /// `None` if the range has not ended, or its keys were taken over.
     Estate(Option<Box<Estate>>),
-    /// The map with all that is not in its bytes; `None`: it is not newer.
+    /// `None` if the map is not newer.
     WholeMap(Option<Box<WholeMap>>),
-    /// What is paused; no pause that has ended by itself.
+    /// The pauses that have not expired.
     Pauses(Pauses),
-    /// Where replicas are, for a caller that has said what it has.
+    /// The answer to [`RootQuery::ReplicasUnless`].
     ReplicasUnless {
-        /// The state of the directory: the same only while that says the same, whoever answers.
+        /// Identifies the directory's content, on any replica.
         state: u128,
         /// `None`: the caller has it.
         directory: Option<ReplicaDirectory>,

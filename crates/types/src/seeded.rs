@@ -1,9 +1,10 @@
-//! Seeded bugs: places where a build for the harness can break a promise on purpose, to prove that it would be found.
+//! Seeded bugs: deliberate violations of guarantees, which prove that the test harness detects
+//! them.
 //!
-//! `if bug!("id") { … }` is one line of the code that it breaks. Without the feature `seeded-bugs` it is the constant
-//! `false`, and nothing of it is left in a program. With it one bug of the process is switched on by its id, which ordinary
-//! tests read from an environment variable. What each one breaks, and which run finds it, stands in the catalogue
-//! (`jepsen/bugs`).
+//! `if bug!("id") { … }` marks the code to break. Without the feature `seeded-bugs` it is the
+//! constant `false`, and is compiled out. With it, a process enables one bug by id; ordinary tests
+//! take the id from an environment variable. The catalogue (`jepsen/bugs`) lists what each bug
+//! breaks and which run detects it.
 
 /// Whether this seeded bug is switched on: never, outside of a build for the harness.
 #[macro_export]
@@ -27,7 +28,8 @@ mod switch {
     static ON: OnceLock<String> = OnceLock::new();
     static MADE: AtomicU64 = AtomicU64::new(0);
 
-    /// Switches one bug on, for the rest of the process. It comes before all else: whoever asks first decides, too.
+    /// Enables one bug for the rest of the process. Call it first: the first check fixes the
+    /// choice.
     pub fn switch_on(id: &str) {
         ON.get_or_init(|| id.to_owned());
     }
@@ -42,7 +44,7 @@ mod switch {
         is_on
     }
 
-    /// How often the code has come to the bug that is on: where it never did, the process was as without it.
+    /// How often the enabled bug was reached. At 0, it has had no effect.
     pub fn made() -> u64 {
         MADE.load(Ordering::Relaxed)
     }

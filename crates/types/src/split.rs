@@ -1,9 +1,9 @@
-//! A range becomes two: where, what came of it, and how far it is (`docs/adr/0020`).
+//! Range splits: their position, result and progress (`docs/adr/0020`).
 
 use crate::{KeyPoint, RangeDescriptor, RangeId};
 use serde::{Deserialize, Serialize};
 
-/// The first version of apply that splits: a range that applies by an earlier one refuses to.
+/// The first apply version that supports splits.
 pub const SPLIT_APPLY_VERSION: u32 = 2;
 
 /// Where a range is split.
@@ -24,7 +24,7 @@ pub struct SplitDone {
     pub right: RangeDescriptor,
 }
 
-/// How far the splits of a range are.
+/// The progress of a range's splits.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SplitState {
     /// The split that is prepared.

@@ -1,4 +1,4 @@
-//! What a command to a range is about: the key that it is for, and the content that it names.
+//! The key and the content that a range command refers to.
 
 use crate::migration::ImportAction;
 use crate::replication::{Location, ReplicaChange, ReplicaContent};
@@ -9,12 +9,12 @@ use crate::{Content, Epoch, KeyPoint, RangeOp};
 pub struct Subject<'o> {
     /// The key.
     pub at: &'o KeyPoint,
-    /// What was written for it, and is the range's to name or to delete from here on.
+    /// The content written for the command, which the range must from now on reference or delete.
     pub content: Option<&'o Content>,
 }
 
 impl RangeOp {
-    /// What it is about; `None`: it is no caller's command for a key.
+    /// The key and content; `None` unless this is a caller's command for one key.
     pub fn subject(&self) -> Option<Subject<'_>> {
         let (at, content) = match self {
             Self::Put(op) | Self::PutWith(op, _) => (&op.at, Some(&op.content)),
@@ -94,7 +94,7 @@ impl RangeOp {
         self.subject().and_then(|subject| subject.content)
     }
 
-    /// Its caller goes by this epoch of the bucket's row from now on: apply refuses an older one.
+    /// Sets the bucket epoch that the command carries. Apply refuses a stale one.
     pub fn set_bucket_epoch(&mut self, epoch: Epoch) {
         let known = match self {
             Self::Put(op) | Self::PutWith(op, _) => &mut op.bucket_epoch,

@@ -1,4 +1,4 @@
-//! What a replica of a range has found of itself (R4, D7).
+//! The results of verifying a replica of a range (R4, D7).
 
 use crate::{BucketId, Versioned};
 use serde::{Deserialize, Serialize};
@@ -14,10 +14,10 @@ pub struct WrongUsage {
     pub counted: (u64, u64),
 }
 
-/// How the state of a replica stands to that of the others.
+/// How a replica's state compares with that of the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Agreement {
-    /// Too few are at an entry that they have in common.
+    /// Too few replicas have reported at a common log entry.
     Unknown,
     /// All voters have the same.
     All,
@@ -25,9 +25,9 @@ pub enum Agreement {
     Majority,
     /// A majority has the same, and others have another one.
     OthersDiffer,
-    /// A majority has another one: the replica begins anew.
+    /// A majority has a different state. This replica must resync.
     Differs,
-    /// Some differ, and none has what a majority has: the range takes no writes.
+    /// States differ and none has a majority. The range accepts no writes.
     Divided,
 }
 
@@ -40,15 +40,15 @@ pub struct ReplicaReport {
     pub apply_version: u32,
     /// How many rows it has.
     pub rows: u64,
-    /// The state hash there, as it is kept.
+    /// The incrementally maintained state hash at that entry.
     pub hash: u128,
-    /// The sum over the rows: the same, unless a row has changed past the log.
+    /// The hash recomputed from the rows. It differs only if a row has changed outside the log.
     pub counted: u128,
     /// Buckets whose usage is wrong.
     pub usage: Vec<WrongUsage>,
     /// What the others have.
     pub agreement: Agreement,
-    /// Whether it takes no part any more for what was found, and begins anew.
+    /// Whether the replica has stopped because of the findings, and will be reinitialised.
     pub begins_anew: bool,
 }
 

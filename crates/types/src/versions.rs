@@ -1,4 +1,4 @@
-//! By which version nodes apply what is in the logs (`docs/adr/0022`).
+//! Apply versions, which determine how nodes apply log entries (`docs/adr/0022`).
 
 use crate::history::HistoryOp;
 use crate::notification::ConsumerOp;
@@ -8,49 +8,53 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Versions of apply: of the root, and of the ranges of data. What a binary knows up to, or what a cluster uses.
+/// The apply versions of the root and of data ranges: the newest that a binary supports, or those
+/// that a cluster uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApplyVersions {
-    /// Of the root. 1: the first. 2: the root keeps by which versions the cluster applies. 3: buckets keep versions.
-    /// 4: buckets have quotas, empty ranges end, disks come into nodes that run, a cluster may go on from a backup.
-    /// 5: buckets have profiles of their own; work behind the foreground can be paused; a quota that was taken back is
-    /// granted to nobody. 6: a slot may be sent elsewhere by the disk to which it moves. 7: bucket settings.
-    /// 8: account quotas; bucket quotas outlast their buckets. 9: migration records and more identity kinds.
-    /// 10: the change feed setting. 11: notification rules and targets. 12: the replication setting, and sites.
-    /// 13: the settings for history, inventories, access logs and transforms.
+    /// The root's version. 1: initial. 2: the root stores the cluster's apply versions. 3:
+    /// versioning. 4: quotas, merges of empty ranges, adding disks to running nodes, restore from
+    /// backup. 5: bucket profiles; pausing background jobs; no grants from a removed quota. 6: a
+    /// move's target can redirect it. 7: bucket settings. 8: account quotas; bucket quotas outlast
+    /// their buckets. 9: migration records and more identity kinds. 10: the change feed setting.
+    /// 11: notification rules and targets. 12: the replication setting, and sites. 13: the settings
+    /// for history, inventories, access logs and transforms.
     pub root: u32,
-    /// Of the ranges of data. 1: the first. 2: ranges split. 3: buckets keep versions. 4: buckets have quotas, empty
-    /// ranges end. 5: no range ends with a slice of a quota, all others may; what a fence frees has a generation of its own.
-    /// 6: a delete that its client sends again is answered as it was; all ranges refuse a bucket before any aborts its uploads;
-    /// many parts are freed by several entries. 7: object attributes, paged part lists.
-    /// 8: the parts of all open uploads are counted; worker cursors. 9: migration. 10: change feeds.
-    /// 11: consumers of change feeds. 12: bucket replication. 13: history, snapshots and search.
-    /// 15: shared content, and the history of attributes.
+    /// The data ranges' version. 1: initial. 2: splits. 3: versioning. 4: quotas, merges of empty
+    /// ranges. 5: only a current quota slice, not a past one, prevents a merge; extents freed by a
+    /// fence get their own generation. 6: a retried delete gets its original result; all ranges
+    /// refuse a bucket before any aborts its uploads; large part lists are freed over several
+    /// entries. 7: object attributes, paged part lists. 8: the parts of all open uploads are
+    /// counted; worker cursors. 9: migration. 10: change feeds. 11: consumers of change feeds. 12:
+    /// bucket replication. 13: history, bucket snapshots and search. 15: shared content, and the
+    /// history of attributes.
     pub ranges: u32,
 }
 
-/// From these on buckets may keep versions of objects (`docs/adr/0023`).
+/// The first versions with object versioning (`docs/adr/0023`).
 pub const OBJECT_VERSIONS: ApplyVersions = ApplyVersions { root: 3, ranges: 3 };
-/// From this version of the root on a cluster may go on from a backup (`docs/adr/0024`).
+/// The first root version that supports restore from backup (`docs/adr/0024`).
 pub const RESTORE_APPLY_VERSION: u32 = 4;
 
-/// From this version of the root on disks may come into a node that runs (`docs/adr/0028`).
+/// The first root version that can add disks to a running node (`docs/adr/0028`).
 pub const ADD_DISK_APPLY_VERSION: u32 = 4;
-/// From these on buckets may have quotas (`docs/adr/0027`).
+/// The first versions with bucket quotas (`docs/adr/0027`).
 pub const QUOTAS: ApplyVersions = ApplyVersions { root: 4, ranges: 4 };
-/// From these on a range may end whose buckets had a quota once, and none that has a slice of one (`docs/adr/0025`).
+/// The first versions in which only a current quota slice, not a past one, keeps a range from
+/// ending (`docs/adr/0025`).
 pub const ENDED_QUOTAS: ApplyVersions = ApplyVersions { root: 5, ranges: 5 };
-/// From this version of the ranges on what a fence frees is told from what was freed before (D2).
+/// The first range version that distinguishes extents freed by a fence from those freed earlier
+/// (D2).
 pub const SWEEP_APPLY_VERSION: u32 = 5;
-/// From this version of the ranges on a delete that its client sends again is answered as it was (C7).
+/// The first range version in which a retried delete gets its original result (C7).
 pub const RETRIED_DELETES_APPLY_VERSION: u32 = 6;
-/// From this version of the ranges on they may refuse a bucket and keep its uploads.
+/// The first range version that can refuse a bucket and keep its uploads.
 pub const REFUSED_BUCKETS_APPLY_VERSION: u32 = 6;
-/// From this version of the ranges on the parts of what has ended are freed a few an entry.
+/// The first range version that frees parts over several log entries.
 pub const FREED_PARTS_APPLY_VERSION: u32 = 6;
-/// From this version of the root on buckets may have profiles of their own (`docs/adr/0030`).
+/// The first root version with per-bucket profiles (`docs/adr/0030`).
 pub const BUCKET_PROFILES_APPLY_VERSION: u32 = 5;
-/// From this version of the root on a slot may be sent elsewhere by the disk to which it moves (`docs/adr/0012`).
+/// The first root version in which a move's target can redirect it (`docs/adr/0012`).
 pub const TURNED_MOVES_APPLY_VERSION: u32 = 6;
 /// The first versions with bucket settings and object attributes.
 pub const SETTINGS_VERSIONS: ApplyVersions = ApplyVersions { root: 7, ranges: 7 };
@@ -85,15 +89,15 @@ impl ApplyVersions {
     /// The last versions that concern only metadata nodes. Later ones need support from every node.
     pub const METADATA_ONLY: Self = Self { root: 6, ranges: 6 };
 
-    /// What a cluster applies by whose root says nothing of it.
+    /// The versions of a cluster whose root has recorded none.
     pub const FIRST: Self = Self { root: 1, ranges: 2 };
 
-    /// Whether whoever knows these can apply by the others.
+    /// Whether support for these versions implies support for `others`.
     pub fn include(&self, others: &Self) -> bool {
         self.root >= others.root && self.ranges >= others.ranges
     }
 
-    /// What both know.
+    /// The newest versions that both support.
     #[must_use]
     pub fn common(&self, other: &Self) -> Self {
         Self { root: self.root.min(other.root), ranges: self.ranges.min(other.ranges) }
@@ -123,8 +127,8 @@ fn checksums_version(checksums: &[crate::Checksum]) -> u32 {
 }
 
 impl RangeOp {
-    /// The first version of apply that knows it. It is proposed only in a range that applies by that, or by a later one:
-    /// who does not know it could not read its entry, and would come to another state (R4).
+    /// The first apply version that supports this operation. It must not be proposed at an earlier
+    /// one: a replica that cannot decode the entry would diverge (R4).
     pub fn apply_version(&self) -> u32 {
         match self {
             Self::PrepareSplit(_) | Self::StepSplit | Self::Split(_) | Self::SplitTold { .. } => {
@@ -187,7 +191,8 @@ impl RangeOp {
 }
 
 impl RootOp {
-    /// The first version of apply of the root that knows it. Ranges of data have none of this, and so their own numbers.
+    /// The first root apply version that supports this operation. Data ranges are numbered
+    /// separately.
     pub fn apply_version(&self) -> u32 {
         match self {
             Self::SetQuota { .. } | Self::BeginSliceStep { .. } | Self::EndSliceStep { .. } => {
@@ -249,18 +254,18 @@ impl RootOp {
             | Self::CancelReplicaMove(_)
             | Self::DrainReplicas { .. }
             | Self::RemoveNode(_)
-            // whoever proposes it has asked all
+            // The proposer has checked that all nodes support it.
             | Self::RaiseApplyVersions { .. } => 1,
         }
     }
 }
 
-/// What the metadata role of a node says of its binary.
+/// The release and apply versions that a metadata node reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeVersions {
-    /// Who says it.
+    /// The reporting node.
     pub node: NodeId,
-    /// Which start of the node says it.
+    /// Its incarnation.
     pub incarnation: u64,
     /// The release.
     pub release: String,
@@ -269,7 +274,7 @@ pub struct NodeVersions {
 }
 
 impl NodeVersions {
-    /// What a node is taken to say whose release is of before there was this question.
+    /// The values assumed for a node whose release predates this query.
     pub fn of_before(node: NodeId) -> Self {
         Self { node, incarnation: 0, release: String::new(), known: ApplyVersions::FIRST }
     }

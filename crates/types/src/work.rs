@@ -1,5 +1,4 @@
-//! Work behind the foreground, as operators see it: which kinds there are, a piece of it, and what is paused
-//! (`docs/adr/0031`).
+//! Background jobs as operators see them: their kinds, progress and pauses (`docs/adr/0031`).
 
 use crate::{ClusterMap, DiskId, DiskState, PlacementGroup, Slot, Versioned};
 use serde::{Deserialize, Serialize};
@@ -8,7 +7,7 @@ use std::fmt;
 /// From this version of the root on work can be paused.
 pub const PAUSE_APPLY_VERSION: u32 = 5;
 
-/// A kind of work that goes on behind the foreground. Of two that are as urgent the first comes first.
+/// A kind of background job. At equal urgency, the earlier variant has priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum WorkKind {
     /// Slots of dead disks are computed on others.
@@ -23,9 +22,9 @@ pub enum WorkKind {
     Recode,
     /// Every block is verified.
     Scrub,
-    /// What nothing names any more is deleted.
+    /// Unreferenced extents are deleted.
     Garbage,
-    /// All that is named is compared with all that is there.
+    /// Checks for missing and orphaned shards.
     Audit,
     /// Objects expire or change their storage class.
     Lifecycle,
@@ -110,7 +109,7 @@ impl std::str::FromStr for WorkKind {
     }
 }
 
-/// Which work something is a part of.
+/// Identifies the job that an operation belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Cause {
     /// Its kind.
@@ -126,22 +125,23 @@ impl Cause {
     }
 }
 
-/// How many more failures something survives, of which something is lost. `None`: nothing is.
+/// The remaining fault tolerance of degraded data: how many more failures it survives. `None` if
+/// nothing is degraded.
 pub type Margin = Option<u8>;
 
-/// What comes first: that which survives least, then by kind.
+/// The sort key for priority: lowest fault tolerance first, then by kind.
 pub fn urgency(kind: WorkKind, margin: Margin) -> (u8, WorkKind) {
     (margin.unwrap_or(u8::MAX), kind)
 }
 
-/// A piece of work as operators see it. Where several nodes do parts of it, each tells of its own, and they are added.
+/// The progress of a job. Each participating node reports its share, and the shares are added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     /// Which work it is.
     pub cause: Cause,
-    /// Of that which survives least.
+    /// The lowest fault tolerance among its data.
     pub margin: Margin,
-    /// So many are done, since it began or since those were started who know of it: see [`WorkKind::unit`].
+    /// Units completed since the job began or the reporting nodes started: see [`WorkKind::unit`].
     pub done: u64,
     /// So many are left.
     pub left: u64,
@@ -151,7 +151,7 @@ pub struct Job {
     pub left_bytes: u64,
     /// How fast it has gone lately.
     pub bytes_per_second: u64,
-    /// By what it is held up, if anything.
+    /// The reason for a delay, if any.
     pub held_up: Option<String>,
 }
 
@@ -196,7 +196,7 @@ impl Job {
         self.held_up = self.held_up.take().or(other.held_up);
     }
 
-    /// How long it takes to the end at this rate; `None`: nobody can say.
+    /// The estimated time to completion at the current rate, if known.
     pub fn seconds_left(&self) -> Option<u64> {
         let is_known = self.left_bytes > 0 && self.bytes_per_second > 0;
         is_known.then(|| self.left_bytes.div_ceil(self.bytes_per_second))
@@ -207,7 +207,7 @@ fn least(one: Margin, other: Margin) -> Margin {
     one.into_iter().chain(other).min()
 }
 
-/// Work of a kind stands still, because an operator wants it so.
+/// An operator's pause of one kind of job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pause {
     /// The kind.
@@ -216,7 +216,7 @@ pub struct Pause {
     pub since_ms: u64,
     /// When it ends by itself, in cluster time; `None`: when it is resumed.
     pub until_ms: Option<u64>,
-    /// Also what survives no further failure stands still.
+    /// Also pauses work on data that has no fault tolerance left.
     pub all: bool,
 }
 
@@ -235,14 +235,15 @@ impl Pauses {
         self.0.iter().find(|pause| pause.kind == kind)
     }
 
-    /// Whether work has to stand still whose most urgent part has this margin (D4).
+    /// Whether a job whose most urgent part has this fault tolerance is paused (D4).
     pub fn hold(&self, kind: WorkKind, margin: Margin) -> bool {
         self.of(kind).is_some_and(|pause| pause.all || margin != Some(0))
     }
 }
 
 impl ClusterMap {
-    /// Which work it is to move a slot of a group, and how many more failures the group survives if that is a rebuild.
+    /// The job that a slot's move belongs to and, for a rebuild, the group's remaining fault
+    /// tolerance.
     pub fn cause_of_move(&self, group: &PlacementGroup, slot: Slot) -> (Cause, Margin) {
         let lost_of = |slot| group.places(slot).find(|&disk| !self.is_read(disk));
         if let Some(disk) = lost_of(slot) {
@@ -258,11 +259,11 @@ impl ClusterMap {
         }
     }
 
-    /// Whether a slot has to stand still where such work is paused.
+    /// Whether a pause holds back a slot's move.
     ///
-    /// A group moves one slot at a time. So one that moves already goes on as long as another one waits for it whose work
-    /// is not paused: else a paused rebalance would hold up a rebuild (D4). Nor can the disk be left to which it moves,
-    /// before it is there.
+    /// A group moves one slot at a time. A running move therefore continues while an unpaused one
+    /// waits for it, or a paused rebalance would block a rebuild (D4). Likewise, the move must
+    /// finish before the slot can leave its target disk.
     pub fn is_move_held(
         &self,
         group: &PlacementGroup,
@@ -326,7 +327,7 @@ mod tests {
         assert_eq!(cause(&hurt, 1), (WorkKind::Drain, Some(1), None));
         let worse = map(&[(3, Dead), (4, Dead)], None);
         assert_eq!(cause(&worse, 4), (WorkKind::Rebuild, Some(4), Some(0)));
-        // what was written since the move began may be short of that shard
+        // Extents written since the move began may lack that shard.
         let target = map(&[(1, Draining), (8, Dead)], Some((Slot(1), DiskId(8))));
         assert_eq!(cause(&target, 1), (WorkKind::Rebuild, Some(8), Some(1)));
     }
