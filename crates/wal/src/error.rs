@@ -1,17 +1,17 @@
-//! What can go wrong, as sentences that say what to do next.
+//! The errors of the log.
 
 use ashlar_types::RangeId;
 use std::path::PathBuf;
 
-/// Why the log refuses, or has failed. The same error may go to many waiting callers, so it can be cloned.
+/// A refusal or failure of the log. Cloneable, because one error may go to many waiting callers.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
-    /// The directory cannot be used: mend what the reason names, then start again.
+    /// The directory cannot be used. Fix the cause, then restart.
     #[error("the write-ahead log in {} cannot be opened: {reason}", path.display())]
     Open {
         /// The directory or file.
         path: PathBuf,
-        /// What the disk said.
+        /// The I/O error.
         reason: String,
     },
     /// Another process holds the log: stop it first.
@@ -19,7 +19,7 @@ pub enum WalError {
     Locked {
         /// The directory.
         path: PathBuf,
-        /// What the disk said.
+        /// The I/O error.
         reason: String,
     },
     /// Written by a newer binary: upgrade this one, nothing was changed.
@@ -32,7 +32,7 @@ pub enum WalError {
         /// The newest one known.
         known: u16,
     },
-    /// An append did not follow on the last entry; nothing was written. A fault of the caller.
+    /// An append does not follow the last entry, which is a bug in the caller. Nothing was written.
     #[error("{group}: cannot append at index {found}: the next log index is {expected}")]
     Gap {
         /// The group.
@@ -60,7 +60,7 @@ pub enum WalError {
         /// Index after the last asked for.
         to: u64,
     },
-    /// An entry on disk fails its checksum: the group must be refilled from its leader.
+    /// An entry on disk fails its checksum. The replica must resync from its leader.
     #[error(
         "{group}: entry {index} cannot be read back ({reason}): the replica must resync from its leader"
     )]
@@ -87,7 +87,7 @@ pub enum WalError {
         "the write-ahead log has failed ({reason}): check the metadata disk and restart the node"
     )]
     Failed {
-        /// What the disk said.
+        /// The I/O error.
         reason: String,
     },
     /// The log was closed. The record was not written.

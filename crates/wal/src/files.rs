@@ -1,8 +1,9 @@
-//! The files of the log: their names, the spares, and the thread that zeroes spares ahead of the writer.
+//! The files of the log: their names, and the preparation of spares.
 //!
-//! An append with sync into a file that was written once costs half of one into a growing file, so spares are written
-//! with zeroes before they are used. That never holds anyone up: where no spare is ready the writer takes a new, growing
-//! file, which it leaves early. So it does on a disk that is nearly full: a spare would take the room that the writer needs.
+//! A synced write into already written blocks costs half as much as one that grows a file, so
+//! spares are zeroed before use. The writer never waits for that: without a spare it uses a growing
+//! file, and switches early. The same happens on a nearly full disk, where a spare would take space
+//! that the writer needs.
 
 use crate::record::WalConfig;
 use ashlar_host::{Disk, File, OpenMode};
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const SUFFIX: &str = "log";
-/// Zeroed piece by piece, each synced by itself: a sync of the writer never waits for much of the zeroing.
+/// Spares are zeroed and synced in pieces of this size, so that the writer's syncs never wait long.
 const ZERO_BYTES: u64 = 1 << 20;
 /// Each spare is this much larger than the previous file, up to the configured size. An idle log starts small again.
 const GROWTH_BYTES: u64 = 8 << 20;
@@ -24,7 +25,7 @@ pub(crate) struct WalFile {
     pub(crate) file: Arc<dyn File>,
     /// Batches go up to here; a first batch that is larger extends the file.
     pub(crate) limit: u64,
-    /// Of full size and written once: worth keeping.
+    /// Full-sized and preallocated, and therefore worth reusing.
     pub(crate) prepared: bool,
 }
 
@@ -44,7 +45,7 @@ pub(crate) fn is_unfinished(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "zero")
 }
 
-/// How far a file that was not zeroed is used: an early switch to a zeroed one costs less than growing.
+/// The limit of a file that was not zeroed. An early switch to a spare costs less than growing.
 pub(crate) fn growing_limit(file_bytes: u64) -> u64 {
     (file_bytes / 16).max(1 << 20).min(file_bytes)
 }
@@ -64,8 +65,8 @@ pub(crate) fn create_growing(
     Ok(WalFile { path, file: file.into(), limit, prepared: false })
 }
 
-/// A new file, written with zeroes. `None`: `stop` said so before it was done. It is only made where as much room
-/// is left beside it: the writer goes on meanwhile, and where it finds none the node ends.
+/// Creates a zeroed file; `None` if `stop` cancelled it. Requires free space for two files, because
+/// the writer continues meanwhile and the node stops if it runs out.
 pub(crate) fn create_zeroed(
     disk: &dyn Disk,
     config: &WalConfig,
@@ -73,7 +74,7 @@ pub(crate) fn create_zeroed(
     growth_steps: u64,
     stop: impl Fn() -> bool,
 ) -> io::Result<Option<WalFile>> {
-    // a disk that does not say it is taken to have some
+    // If the free space is unknown, assume that there is enough.
     let usage = disk.usage(&config.dir);
     if usage.is_ok_and(|usage| usage.free_bytes < config.file_bytes.saturating_mul(2)) {
         return Err(io::ErrorKind::StorageFull.into());
@@ -84,7 +85,7 @@ pub(crate) fn create_zeroed(
     let limit = config.file_bytes.min(GROWTH_BYTES.saturating_mul(growth_steps.max(1)));
     let zeroed = write_zeroes(&*file, limit, stop);
     if !matches!(zeroed, Ok(true)) {
-        // nobody else removes what is there of it before the next start
+        // The partial file would otherwise stay until the next start.
         drop(file);
         disk.remove_file(&unfinished)?;
         return zeroed.map(|_| None);
@@ -94,7 +95,7 @@ pub(crate) fn create_zeroed(
     Ok(Some(WalFile { path, file: file.into(), limit, prepared: limit == config.file_bytes }))
 }
 
-/// `false`: `stop` said so before it was done.
+/// Returns `false` if `stop` cancelled it.
 fn write_zeroes(file: &dyn File, file_bytes: u64, stop: impl Fn() -> bool) -> io::Result<bool> {
     let zeroes = vec![0; usize::try_from(ZERO_BYTES.min(file_bytes)).map_err(io::Error::other)?];
     let mut at = 0;

@@ -1,7 +1,9 @@
-//! The bytes of the log, format 1 (`docs/formats/wal.md`): a batch is a header and its records, padded to 512 bytes.
+//! The log's on-disk format 1 (`docs/formats/wal.md`). A batch is a header and its records, padded
+//! to 512 bytes.
 //!
-//! Every checksum is CRC32C seeded with the generation of the file, so that what a recycled file held before never
-//! reads as new. A record has a checksum of its own: an entry is read back, and verified, without its batch.
+//! Every checksum is CRC32C seeded with the file's generation, so the old contents of a recycled
+//! file are never valid. Each record has its own checksum, so an entry can be read and verified
+//! without its batch.
 
 use crate::WalError;
 use crate::record::GroupHealth;
@@ -16,9 +18,9 @@ const MAGIC: &[u8; 6] = b"ashwal";
 pub(crate) const BATCH_HEADER_BYTES: usize = 72;
 /// Size of a record header.
 pub(crate) const RECORD_HEADER_BYTES: usize = 48;
-/// Where a record says its lsn.
+/// The offset of the lsn in a record header.
 const LSN_AT: usize = 24;
-/// Batches begin at multiples of this: what a disk writes whole or not at all.
+/// Batches start at multiples of the sector size, the unit of atomic writes.
 pub(crate) const ALIGNMENT: u64 = 512;
 
 /// A place between two batches.
@@ -54,7 +56,7 @@ pub(crate) struct BatchHeader {
 pub(crate) enum NoHeader {
     /// Zeroes, other data, or damage.
     Invalid,
-    /// Sound, of a newer format: that keeps the id of the log where it is.
+    /// A valid header of a newer format. All formats keep the log id at the same offset.
     Newer { format: u16, log_id: u64 },
 }
 
@@ -122,10 +124,10 @@ pub(crate) fn batch_bytes(body: u64) -> u64 {
     (BATCH_HEADER_BYTES as u64 + body).next_multiple_of(ALIGNMENT)
 }
 
-/// Whether damaged bytes look as if a batch of this log had been begun `here` with this lsn. The id of the log is enough, or the
-/// generation and the lsn, or the place: they lie so far apart that no sixteen bad bytes in a row hide the batch. What clients have
-/// sent lies here too, where a file is used again: it may have any number in it, but not the id, and two others that fit, at their
-/// places, only by a rare chance.
+/// Whether damaged bytes look like the start of a batch of this log at `here` with this lsn. One
+/// match suffices: the log id, the generation and lsn, or the position. These fields are far enough
+/// apart that 16 consecutive bad bytes cannot hide the batch. Old client data in a recycled file
+/// cannot contain the id, and matches a pair of fields only by rare chance.
 pub(crate) fn resembles_batch(bytes: &[u8], log_id: u64, lsn: u64, here: Position) -> bool {
     let says = |at, number| u64_at(bytes, at) == number;
     bytes.len() >= BATCH_HEADER_BYTES
@@ -149,11 +151,11 @@ pub(crate) enum Kind {
     Installing = 9,
     Installed = 10,
     CaughtUp = 11,
-    /// All that is known of a group but its entries; in the first batch of each file.
+    /// A group's whole state except its entries. Written in the first batch of each file.
     State = 12,
     /// An entry that moved here out of an old file.
     Moved = 13,
-    /// Of the node, not of a group: its key is in the place of the index.
+    /// A note of the node, not of a group. The index field holds its key.
     Note = 14,
 }
 
@@ -239,10 +241,10 @@ impl RecordHeader {
 /// A record of a batch: its header, its offset in the body, its payload.
 pub(crate) type BodyRecord = (RecordHeader, u64, Bytes);
 
-/// The records of a batch body. `None`: damaged, or not as many as the header says.
+/// The records of a batch body; `None` if it is damaged or has the wrong number of records.
 ///
-/// That one is of a newer release counts only where all of them are whole. Of a torn batch the end may be what a client had sent
-/// for an earlier use of the file.
+/// An unknown kind is reported only if all records are intact, because a torn batch may end in
+/// client data from an earlier use of the file.
 pub(crate) fn decode_body(
     header: &BatchHeader,
     body: &Bytes,
@@ -418,7 +420,7 @@ pub(crate) mod tests {
         assert_eq!(StateBody::decode(bytes.slice(..bytes.len() - 1)), None);
     }
 
-    /// A file that is used again still has it, where the last batch is torn.
+    /// A recycled file still contains old client data where the last batch is torn.
     #[test]
     fn l1_a_record_that_a_client_has_sent_is_never_taken_for_a_newer_kind() {
         let record = |lsn, kind| {
@@ -436,7 +438,7 @@ pub(crate) mod tests {
         let next = HEADER.lsn + 1;
         assert_eq!(decoded(record(next, Kind::Note as u8), 2).map(|all| all.is_some()), Ok(true));
         assert!(matches!(decoded(record(next, 99), 2), Err(WalError::Newer { found: 99, .. })));
-        // no client knows the numbers that are to come
+        // A client cannot know future sequence numbers.
         assert_eq!(decoded(record(7, 99), 2), Ok(None));
         assert_eq!(decoded(record(next, 99), 3), Ok(None));
     }

@@ -1,21 +1,23 @@
 //! The write-ahead log that all Raft groups of a node share.
 //!
-//! Records of all groups wait in one queue; one writer thread takes everything that waits, writes it as one batch, syncs
-//! once and then answers in order. So the number of syncs does not grow with the number of groups or writers.
+//! Records of all groups wait in one queue. One writer thread writes everything queued as one
+//! batch, syncs once, and acknowledges in order (group commit). The number of syncs therefore does
+//! not grow with the number of groups or callers.
 //!
 //! | file | subject |
 //! |---|---|
 //! | `wal` | the handle: submit, read, close |
-//! | `table` | what is known in memory: states, entries and where they lie |
-//! | `writer` | the thread: batches, file switch, moving of cold entries, freeing |
-//! | `files` | the spare files and their zeroing ahead of the writer |
-//! | `recovery` | from files to table, telling a torn tail from corruption |
+//! | `table` | the in-memory state: groups, entries and their locations |
+//! | `writer` | the thread: batches, file switches, moving cold entries, freeing files |
+//! | `files` | spare files, zeroed ahead of the writer |
+//! | `recovery` | rebuilding the table, and distinguishing a torn tail from corruption |
 //! | `index` | what a start reads instead of a sealed file |
 //! | `inspect` | read-only checks of a copy |
 //! | `sealed` | background indexing and verification |
-//! | `format` | the bytes |
+//! | `format` | the on-disk format |
 //!
-//! It knows nothing of Raft but that entries have an index and a term: votes, log ids, descriptors are opaque.
+//! The log knows only that entries have an index and a term. Votes, log ids and descriptors are
+//! opaque.
 
 mod error;
 mod files;

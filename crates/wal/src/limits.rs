@@ -6,12 +6,13 @@ pub(crate) const RECORD_BYTES_MAX: u64 = 1 << 30;
 /// Bounds that tests make small.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
-    /// Records that wait for the writer; who would go beyond it waits. One batch holds all that waits, so this is also
-    /// what one sync has to write: 32 MiB are 0.1 s of a slow disk.
+    /// The size of the queue at which submitters wait. A batch takes the whole queue, so this also
+    /// bounds one sync: 32 MiB take 0.1 s on a slow disk.
     pub(crate) queue_bytes: u64,
-    /// Payloads kept in memory a node: followers that lag by less read no disk.
+    /// The node's payload cache. Followers that lag by less cause no disk reads.
     pub(crate) cache_bytes: u64,
-    /// Files that a cold group may pin before its entries move; twice as many, where it has much in one.
+    /// The number of files that old entries may pin before they are moved; twice this if the oldest
+    /// file has much live data.
     pub(crate) pinned_files: usize,
     /// Bytes moved with one batch: no more than a few milliseconds of its sync.
     pub(crate) move_bytes: u64,

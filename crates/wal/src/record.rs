@@ -1,4 +1,4 @@
-//! The words of the log: what is submitted to it, and what it knows of a group.
+//! The log's public types: configuration, records and group state.
 
 use bytes::Bytes;
 use std::path::PathBuf;
@@ -44,7 +44,8 @@ pub enum Record {
         /// The last index to keep; `None` keeps nothing.
         after: Option<u64>,
     },
-    /// Drops the head that a snapshot covers (R8). One below an earlier purge changes nothing.
+    /// Drops the prefix that a Raft snapshot covers (R8). A bound below an earlier purge has no
+    /// effect.
     Purge {
         /// The last index to drop. May lie beyond the last entry: a snapshot was installed.
         upto: u64,
@@ -53,25 +54,26 @@ pub enum Record {
     },
     /// The encoded committed log id.
     Committed(Bytes),
-    /// The group exists on this node; a dropped one begins anew.
+    /// Creates the group on this node, or reinitialises a dropped one.
     Created {
         /// What the group begins with; opaque here.
         first: Bytes,
     },
-    /// The group is gone from this node: its entries and votes are forgotten, that it was here is not.
+    /// Removes the group's entries and votes. The log remembers that the group was dropped.
     Dropped,
     /// A snapshot is being put into the shared map; opaque here.
     Installing(Bytes),
-    /// It is in.
+    /// The Raft snapshot is installed.
     Installed,
     /// A leader has caught the group up: its health is `Sound` again.
     CaughtUp,
 }
 
-/// What the node itself notes under a key; opaque here. Notes outlive every file, and the last one of a key counts.
+/// An opaque value that the node stores under a key. Notes survive file recycling, and the last
+/// write wins.
 pub type Note = [u8; 16];
 
-/// Whether all that a group had acknowledged is here.
+/// Whether the log has everything that a group acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum GroupHealth {
     /// All is here.
@@ -79,7 +81,7 @@ pub enum GroupHealth {
     Sound,
     /// A torn tail was cut. It may have held a vote: do not vote until a leader has caught the group up.
     TornTail,
-    /// Something below the last known synced position is damaged: reopen as a learner and refill.
+    /// Synced data is damaged. The replica must reopen as a learner and resync.
     Corrupt,
 }
 

@@ -1,21 +1,23 @@
-//! From files to table, telling a torn tail from corruption.
+//! Rebuilds the table from the log files, and distinguishes a torn tail from corruption.
 //!
-//! The newest file is the one of the highest generation that holds a sound batch. Its last sound batch says which
-//! generations are live, and the first batch of each file says where the log ended before it: so the files form a chain,
-//! each with a known end but for the newest. Damage before a known end, or before a sound batch, lies below what was
-//! synced: corruption. Damage after the last sound batch of the newest file is a torn tail; so is a file outside of the chain that
-//! begins with a damaged header, for it may have had the newest batch.
+//! The newest file has the highest generation with a valid batch. Its last valid batch names the
+//! live generations, and each file's first batch records where the previous file ended. The files
+//! thus form a chain in which only the newest has an unknown end. Damage before a known end or a
+//! valid batch affects synced data, and is corruption. Damage after the newest file's last valid
+//! batch is a torn tail. So is a damaged first header outside the chain, since that file may have
+//! held the newest batch.
 //!
-//! Damage severs every group: what was lost may have been anybody's vote, or a truncation, so that what follows need not
-//! continue what is there. A severed group keeps its entries from before the damage and takes no later ones, until the
-//! state that begins a later file says again what it holds: then only the log that the state speaks of is kept. A group
-//! that is severed in the end, or has a hole, is corrupt. So damage that an earlier recovery has dealt with, and that still
-//! lies in a pinned file, is not held against entries that were refilled since, nor against groups that have begun since.
+//! Corruption *severs* every group, because the lost record may have been any group's vote or
+//! truncation. A severed group keeps its earlier entries and ignores later ones until a later file
+//! restates its state; only entries consistent with that state are then kept. A group that ends
+//! severed, or with a gap, is corrupt. Old damage in a pinned file therefore does not affect groups
+//! that were resynced or created since.
 //!
-//! A sealed file with a matching index is replayed from that, and its entries are verified later (`sealed`).
+//! A sealed file with a matching index is replayed from that, and its entries are verified later
+//! (`sealed`).
 //!
-//! No log file is written here, so that a cut during recovery changes nothing: the writer begins a new file, whose first batch
-//! makes the outcome durable.
+//! Recovery writes no log file, so a power loss during it changes nothing. The writer starts a new
+//! file, whose first batch makes the outcome durable.
 
 use crate::WalError;
 use crate::files::{self, WalFile};
@@ -51,13 +53,13 @@ pub(crate) struct Recovered {
     pub(crate) last_batch_lsn: Option<u64>,
 }
 
-/// A file, and what it begins with.
+/// A file and its first header.
 struct Begun {
     file: WalFile,
     length: u64,
-    /// `None`: it was never used, or this has rotted.
+    /// `None` if the file was never used, or the header is corrupt.
     first: Option<BatchHeader>,
-    /// Something lies there, and is no header.
+    /// The first sector has data, but no valid header.
     is_rotten: bool,
 }
 
@@ -73,11 +75,11 @@ struct Seen {
     is_rotten: bool,
 }
 
-/// A file that is no part of the log, as far as anybody can tell.
+/// A file that is not known to be part of the log.
 struct Unused {
     file: WalFile,
-    /// It begins with a damaged header: its last use may have had one batch, the newest of the log. What lies behind that, if
-    /// anything does, is of an earlier use.
+    /// The first header is damaged. The file may have held the log's newest batch, followed only by
+    /// data of an earlier use.
     is_rotten: bool,
 }
 
@@ -88,7 +90,7 @@ struct Replayed {
     entries: BTreeMap<u64, Stored>,
     /// First and last index that the log says are there.
     claimed: Option<(u64, u64)>,
-    /// Something before here was damaged.
+    /// Damage precedes the replay position.
     severed: bool,
 }
 
@@ -97,12 +99,12 @@ struct Replayed {
 struct Replay {
     log_id: u64,
     groups: BTreeMap<RangeId, Replayed>,
-    /// The last of each key. Damage may have taken a later one: then it is the last that is known.
+    /// The last readable note of each key. Damage may have destroyed a later one.
     notes: BTreeMap<u64, Note>,
     next_lsn: u64,
     last_batch_lsn: Option<u64>,
     corrupt: bool,
-    /// Something was damaged behind the last batch that says what all groups hold.
+    /// There was damage after the last batch that restated all groups.
     severed: bool,
     torn: bool,
 }
@@ -202,7 +204,8 @@ fn read_log(
         next_file = next_file.max(number + 1);
         found.push(open(host, config, &path)?);
     }
-    // whoever made a spare may have been killed before it had synced the name, and the writer will count on that
+    // A killed process may have left a spare whose name is not durable, and the writer relies on
+    // it.
     host.disk.sync_dir(&config.dir).map_err(|error| failed(&config.dir, &error))?;
     let (mut seen, mut unused) = inspect(found, indexed)?;
     seen.sort_by_key(|seen| seen.generation);
@@ -235,7 +238,7 @@ fn open(host: &Host, config: &WalConfig, path: &Path) -> Result<(WalFile, u64), 
     Ok((wal_file, length))
 }
 
-/// Parts files that were used from those of which nothing says that they were.
+/// Separates used files from those with no sign of use.
 fn inspect(
     found: Vec<(WalFile, u64)>,
     indexed: &BTreeSet<u64>,
@@ -271,11 +274,12 @@ fn inspect(
     Ok((seen, unused))
 }
 
-/// The id of a log of which no file has a sound first header: that of most headers that name the place where they lie. What a
-/// client has sent may look like one; but it does not know where it comes to lie, and each batch begins with one.
+/// The log id when no file has a valid first header: the most common id among headers that record
+/// their own position. Client data can imitate a header, but a client cannot know its position.
 ///
-/// Where no header names its place, a newer release may have written all of them: only that knows where they do. Then any of those
-/// counts, so that whoever looks for the log meets it, and refuses: that changes nothing.
+/// If there is no such header, a newer release may have written the log, in a format whose
+/// positions cannot be checked. The most common id of those headers is used, so that recovery finds
+/// them and refuses without changing anything.
 fn id_of_most(begun: &[Begun]) -> Result<Option<u64>, WalError> {
     let (mut ids, mut newer) = <(BTreeMap<u64, u64>, BTreeMap<u64, u64>)>::default();
     for one in begun {
@@ -293,25 +297,26 @@ fn id_of_most(begun: &[Begun]) -> Result<Option<u64>, WalError> {
 }
 
 impl Begun {
-    /// Up to where a later use than that of its first header is looked for.
+    /// How far to search for batches that are newer than the first header.
     fn searched(&self) -> u64 {
         if self.is_rotten { self.length } else { self.length.min(SCAN_BYTES) }
     }
 }
 
-/// Whether a header says that the log ended where it lies.
+/// Whether a header's synced position is its own position.
 fn is_here(header: &BatchHeader, at: u64) -> bool {
     header.synced == Position { generation: header.generation, offset: at }
 }
 
-/// A batch of a later use of the file than its first header is of. It says itself that all before it here was on stable
-/// storage: so the first write of that use was lost, or has rotted. No power cut leaves such a file, for the first write of
-/// each use is of a higher generation than all that the file holds, and nothing follows on it before it is synced.
+/// Finds a batch of a later generation than the file's first header. Such a batch proves that the
+/// bytes before it were synced, so the first write of that generation was lost or corrupted. A
+/// power loss cannot cause this: each reuse starts with a higher generation, and that write is
+/// synced before the next.
 fn later_use(begun: &Begun, log_id: u64) -> Result<Option<BatchHeader>, WalError> {
     let generation = begun.first.map(|first| first.generation);
     scan(&begun.file, ALIGNMENT, begun.searched(), |sector, at| {
         let found = header(&begun.file, sector, log_id)?;
-        // a copy that somebody keeps of a log, and that lies in this one, speaks of other places
+        // A copy of a log that is stored as a payload in this one records other positions.
         Ok(found.filter(|found| Some(found.generation) > generation && is_here(found, at)))
     })
 }
@@ -346,7 +351,8 @@ fn read_chain(
         if let Some(end) = end {
             sealed.insert(seen.generation, Sealed { end, due: Some(job) });
         } else {
-            // after a kill without a power cut the tail lies in the page cache only, and others will build on it
+            // After a kill, the tail may be only in the page cache. It must be durable before
+            // anything depends on it.
             seen.file.file.sync_data().map_err(|error| failed(&seen.file.path, &error))?;
         }
         files.insert(seen.generation, seen.file);
@@ -361,7 +367,8 @@ fn newest_live(
     replay: &mut Replay,
 ) -> Result<Option<Newest>, WalError> {
     while let Some(newest) = seen.last() {
-        // what an earlier sync failed to write the system takes for written: the sync below would say so too
+        // After a failed sync the kernel treats unwritten pages as clean, and the sync below would
+        // succeed without writing them.
         let forgotten = newest.file.file.forget_cached();
         forgotten.map_err(|error| failed(&newest.file.path, &error))?;
         let mut probe = Replay { groups: BTreeMap::new(), notes: BTreeMap::new(), ..*replay };
@@ -380,9 +387,9 @@ fn newest_live(
 /// A file of the chain.
 struct Link {
     seen: Seen,
-    /// Where the file behind it says that it ended; `None`: it is the newest.
+    /// The end recorded by the next file; `None` for the newest.
     end: Option<u64>,
-    /// The file that should lie before it is not there.
+    /// The preceding file is missing.
     broken: bool,
 }
 
@@ -391,7 +398,8 @@ fn link(mut seen: Vec<Seen>, oldest: u64, unused: &mut Vec<Seen>) -> Vec<Link> {
     let mut chain: Vec<Link> = Vec::new();
     let mut before: Option<Position> = None;
     while let Some(next) = seen.pop() {
-        // dead, or begun in a life that ended before it was synced, and never part of the log
+        // Either dead, or started by a process that ended before syncing it, and so never part of
+        // the log.
         let stray = before.is_some_and(|before| next.generation > before.generation);
         if next.generation < oldest || stray {
             unused.push(next);
@@ -414,12 +422,12 @@ fn link(mut seen: Vec<Seen>, oldest: u64, unused: &mut Vec<Seen>) -> Vec<Link> {
     chain
 }
 
-/// Parts unused files into spares and those that are too many. Neither is touched here: an unused file may be the only
-/// evidence of a torn tail, until the writer's first batch has made the outcome durable.
+/// Divides unused files into spares and surplus. Neither is modified here: an unused file may be
+/// the only evidence of a torn tail until the writer's first batch makes the outcome durable.
 fn part(config: &WalConfig, unused: Vec<Unused>) -> (Vec<WalFile>, Vec<WalFile>) {
     let (mut spares, mut surplus) = (Vec::new(), Vec::new());
     for Unused { file, is_rotten } in unused {
-        // what is left of a rotten batch may be of the very generation and numbers that come next
+        // The remains of a corrupt batch may have exactly the generation and lsns that come next.
         let is_spare = file.prepared && !is_rotten && spares.len() < config.spare_files;
         if is_spare { spares.push(file) } else { surplus.push(file) }
     }
@@ -442,7 +450,8 @@ impl Replay {
         index.end
     }
 
-    /// Reads one file up to `end`; `None`: up to where it stops being sound. `apply`: takes the records in.
+    /// Reads a file up to `end`, or with `None` up to the first invalid batch. With `apply`,
+    /// replays its records.
     fn file(&mut self, seen: &Seen, end: Option<u64>, apply: bool) -> Result<Read, WalError> {
         let stop = end.unwrap_or(seen.length).min(seen.length);
         let mut read = Read::default();
@@ -515,7 +524,7 @@ impl Replay {
         Ok(records.map(|records| (*header, records)))
     }
 
-    /// Something that had been synced is damaged or missing here.
+    /// Severs all groups, because synced data is damaged or missing.
     fn sever(&mut self) {
         (self.corrupt, self.severed) = (true, true);
         for group in self.groups.values_mut() {
@@ -537,7 +546,8 @@ impl Replay {
     }
 
     fn apply(&mut self, generation: u64, at: u64, records: impl Iterator<Item = Outline>) {
-        // the first batch of a file names all groups: one that is not known by then has begun since
+        // A file's first batch lists all groups, so a group that is unknown after it was created
+        // later.
         self.severed &= at > 0;
         for record in records {
             if record.kind == Kind::Note {
@@ -559,7 +569,7 @@ impl Replay {
         }
     }
 
-    /// The table, with the health of each group judged.
+    /// The table, with the health of each group.
     fn table(&mut self) -> Table {
         let mut table = Table::default();
         for (key, note) in std::mem::take(&mut self.notes) {
@@ -654,8 +664,8 @@ impl Replayed {
             .map(|(first, last)| (first.max(upto + 1), last));
     }
 
-    /// The first batch of a file says all that is known of the group. Entries may be missing by now without damage: they
-    /// were purged later, and their file is used for something else.
+    /// Applies the group's state from a file's first batch. Entries may be absent without damage,
+    /// if they were purged later and their file was reused.
     fn restate(&mut self, state: StateBody, last_term: u64) {
         self.claimed = state.entries;
         self.state = StateBody { entries: None, ..state };
@@ -666,14 +676,14 @@ impl Replayed {
         // This runs for every file, so it must not visit the entries that stay.
         self.entries.extract_if(..first, |_, _| true).for_each(drop);
         self.entries.extract_if(last.., |index, _| *index > last).for_each(drop);
-        // index and term of the last entry stand for all before it (R2)
+        // If the last entry's index and term match, so do all earlier entries (R2).
         let same = self.entries.get(&last).is_some_and(|slot| slot.term == last_term);
         if severed && !same {
             self.entries.clear();
         }
     }
 
-    /// Keeps the entries before the first hole. Whether there is none.
+    /// Drops the entries after the first gap. Returns whether there was no gap.
     fn cut_at_hole(&mut self) -> bool {
         let Some((first, last)) = self.claimed else {
             let none = self.entries.is_empty();
@@ -696,7 +706,7 @@ fn read(file: &WalFile, at: u64, length: u64) -> Result<Vec<u8>, WalError> {
     Ok(bytes)
 }
 
-/// What a file begins with: the header of a batch, of whatever log. Nothing that a client has sent ever lies there.
+/// The batch header at the start of a file, of any log. Client data is never at this offset.
 fn first_header(file: &WalFile, bytes: &[u8]) -> Result<Option<BatchHeader>, WalError> {
     match BatchHeader::decode(bytes) {
         Ok(header) => Ok(Some(header)),
@@ -705,8 +715,8 @@ fn first_header(file: &WalFile, bytes: &[u8]) -> Result<Option<BatchHeader>, Wal
     }
 }
 
-/// A batch header of the log with this id. Behind the beginning of a file lies also what clients have sent. It may look like a
-/// header of any format, but no client knows the id.
+/// A batch header of this log. Client data later in a file can imitate a header of any format, but
+/// no client knows the log id.
 fn header(file: &WalFile, bytes: &[u8], log_id: u64) -> Result<Option<BatchHeader>, WalError> {
     match BatchHeader::decode(bytes) {
         Ok(header) => Ok((header.log_id == log_id).then_some(header)),
@@ -721,7 +731,7 @@ fn newer(file: &WalFile, found: u16) -> WalError {
     WalError::Newer { path: file.path.clone(), found, known: FORMAT }
 }
 
-/// The first sector from `at` on of which `judge` makes something.
+/// The first result of `judge` for the sectors from `at` on.
 fn scan<T>(
     file: &WalFile,
     mut at: u64,

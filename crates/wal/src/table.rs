@@ -1,8 +1,8 @@
-//! What the log knows in memory: for each group its state and where each entry lies; for each file what is live in it.
+//! The log's in-memory state: each group's state and entry locations, and each file's live data.
 //!
-//! The table is changed when a record is submitted (it is readable from then on), and learns an entry's place when the
-//! batch that holds it is on stable storage. An entry without a place always has its payload in memory; of the others the
-//! newest stay in memory up to a bound for the whole node.
+//! A record enters the table, and becomes readable, when it is submitted. An entry gets its
+//! location once its batch is durable. Until then its payload stays in memory; afterwards the
+//! newest payloads are cached up to a node-wide limit.
 
 use crate::format::{RECORD_HEADER_BYTES, StateBody};
 use crate::record::{Entry, GroupHealth, GroupState, Note, Record};
@@ -26,7 +26,7 @@ pub(crate) struct Slot {
     pub(crate) term: u64,
     /// Length of the payload.
     pub(crate) bytes: u32,
-    /// Tells an entry from another that later took its index.
+    /// Distinguishes the entry from a later one with the same index.
     pub(crate) sequence: u64,
     pub(crate) place: Option<Place>,
 }
@@ -54,8 +54,8 @@ pub(crate) struct Live {
     pub(crate) bytes: u64,
 }
 
-/// What is live, by file. Entries that are to move are looked for with each batch, and there may be millions in the log: so it is known
-/// in which groups there are any.
+/// Live data by file. Every batch looks for entries to move, and there may be millions, so this
+/// also tracks which groups have entries in each file.
 #[derive(Debug, Default)]
 struct Files {
     live: BTreeMap<u64, Live>,
@@ -204,7 +204,8 @@ impl Table {
         self.notes.insert(key, note);
     }
 
-    /// Whether these may be submitted, together. What follows the creation of a group that was dropped is for the new one.
+    /// Whether the records may be submitted together. Records after the re-creation of a dropped
+    /// group apply to the new group.
     pub(crate) fn check_all(&self, id: RangeId, records: &[Record]) -> Result<(), WalError> {
         let mut is_created = false;
         for record in records {
@@ -241,7 +242,7 @@ impl Table {
         Ok(())
     }
 
-    /// Takes in a record that was checked. For an append: the sequence of its first entry.
+    /// Applies a checked record. For an append, returns the sequence of its first entry.
     pub(crate) fn submit(&mut self, id: RangeId, record: &Record) -> u64 {
         let first_sequence = self.next_sequence;
         match record {
@@ -290,7 +291,7 @@ impl Table {
         self.groups.insert(id, group);
     }
 
-    /// The entry that has this sequence is on stable storage at `place`; it may be gone by now.
+    /// Records the durable location of the entry with this sequence, if it still exists.
     pub(crate) fn place(&mut self, id: RangeId, index: u64, sequence: u64, place: Place) {
         let Some(slot) = self.groups.get_mut(&id).and_then(|group| group.slot_mut(index)) else {
             return;
@@ -487,7 +488,7 @@ mod tests {
         assert_eq!(size_of::<Slot>(), 48);
     }
 
-    /// With hundreds of groups that took longer than the batch itself.
+    /// With hundreds of groups, a search of all took longer than the batch itself.
     #[test]
     fn l1_what_moves_is_looked_for_only_in_groups_that_have_something_in_its_file() {
         let mut table = Table::default();

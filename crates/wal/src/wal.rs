@@ -42,7 +42,7 @@ pub(crate) struct Shared {
     pub(crate) state: Mutex<State>,
     /// Something waits for the writer, or it shall stop.
     pub(crate) work: Notify,
-    /// The queue was taken.
+    /// Signalled when the writer takes the queue.
     pub(crate) room: Notify,
     /// A spare is wanted, or the zeroing worker shall stop.
     pub(crate) spare_wanted: Notify,
@@ -71,13 +71,13 @@ pub(crate) struct State {
     pub(crate) durable_end: Option<LogEnd>,
     pub(crate) closing: bool,
     pub(crate) failed: Option<WalError>,
-    /// An entry that could not be read back: what recovery does about its group is done at the next start.
+    /// An unreadable entry. The next start's recovery deals with its group.
     pub(crate) unreadable: Option<WalError>,
     /// Released when the writer has stopped.
     pub(crate) lock: Option<Box<dyn Send + Sync>>,
 }
 
-/// What one submit gave, until the writer takes it: always whole, so it lies in one batch.
+/// One queued submission. It is never split across batches.
 pub(crate) struct Queued {
     pub(crate) items: Vec<Item>,
     pub(crate) done: Done,
@@ -152,7 +152,7 @@ impl Wal {
         Ok(Self { _handle: Arc::new(Handle(Arc::clone(&shared))), shared })
     }
 
-    /// Why the log takes nothing more, or cannot give what it has; `None`: it has not failed.
+    /// The error that stopped the log or made an entry unreadable, if any.
     pub fn failure(&self) -> Option<WalError> {
         let state = self.shared.lock();
         state.failed.clone().or_else(|| state.unreadable.clone())
@@ -170,7 +170,8 @@ impl Wal {
         trim::run(&self.shared);
     }
 
-    /// Waits until the log has failed. Only a new start mends that: whoever runs the node has to end it.
+    /// Waits until the log has failed. Only a restart recovers from that, so the caller must stop
+    /// the node.
     pub async fn until_failed(&self) -> WalError {
         loop {
             let failing = self.shared.failing.notified();
@@ -196,21 +197,21 @@ impl Wal {
         self.shared.lock().table.state(group)
     }
 
-    /// Bytes of the log that a group holds: when to take a snapshot is judged by them.
+    /// The group's live bytes in the log, which determine when to take a Raft snapshot.
     pub fn live_bytes(&self, group: RangeId) -> u64 {
         self.shared.lock().table.live_bytes(group)
     }
 
-    /// The record is readable when this returns; `done` is called once it is on stable storage, or never will be.
-    /// Where this returns an error nothing was taken in and `done` is not called. Who submits much awaits
-    /// [`Wal::room`] before.
+    /// Submits a record, which is readable on return. `done` is called once it is durable or has
+    /// failed. On an error nothing is queued and `done` is not called. Bulk callers await
+    /// [`Wal::room`] first.
     pub fn submit(&self, group: RangeId, record: Record, done: Done) -> Result<(), WalError> {
         self.submit_all(group, vec![record], done)
     }
 
-    /// As `submit`, for records that go into one batch, in this order: one sync makes all of them durable, and a cut
-    /// keeps all of them or none. Each is judged by the log as it is before the first, so none may need another; but for
-    /// what follows the creation of a group that was dropped.
+    /// Like `submit`, but writes the records in order in one batch, so a power loss keeps all or
+    /// none. Each is validated against the state before the first, so none may depend on another,
+    /// except on the re-creation of a dropped group.
     pub fn submit_all(
         &self,
         group: RangeId,
@@ -245,11 +246,11 @@ impl Wal {
         Ok(())
     }
 
-    /// Waits (milliseconds) while the queue is full. It then has room for one submission of each who waited: the queue
-    /// is bounded by its limit and one submission a group.
+    /// Waits, typically for milliseconds, while the queue is full. Each waiter may then submit
+    /// once, so the queue is bounded by its limit plus one submission per group.
     pub async fn room(&self) {
         loop {
-            // listens before it looks, so that a queue that is taken in between is not missed
+            // Subscribe before checking, so that no wakeup is missed.
             let taken = self.shared.room.notified();
             if self.shared.has_room() {
                 return;
@@ -258,12 +259,12 @@ impl Wal {
         }
     }
 
-    /// What the node has noted, by key; with what was submitted.
+    /// The node's notes by key, including those that are not durable yet.
     pub fn notes(&self) -> BTreeMap<u64, Note> {
         self.shared.lock().table.notes().clone()
     }
 
-    /// Notes something of the node under a key, in place of what was noted before; waits until it is on stable storage.
+    /// Replaces the note under `key`, and waits until it is durable.
     pub async fn note_durable(&self, key: u64, note: Note) -> Result<(), WalError> {
         self.room().await;
         let (done, answer) = awaited();
@@ -300,7 +301,7 @@ impl Wal {
     ) -> Result<Vec<Entry>, WalError> {
         loop {
             let located = self.locate(group, from, to_exclusive)?;
-            // an entry that was moved meanwhile is looked for again; each time a file was given up, so it ends
+            // Retry if an entry has moved. Each retry implies a freed file, so the loop ends.
             if let Some(entries) = self.fetch(group, located)? {
                 return Ok(entries);
             }
@@ -359,12 +360,12 @@ impl Wal {
     pub async fn close(&self) {
         self.shared.begin_close();
         let mut running = self.shared.running.subscribe();
-        // an error would mean that the sender is gone, and this holds it
+        // This cannot fail, because `self` holds the sender.
         drop(running.wait_for(|running| *running == 0).await);
     }
 }
 
-/// A callback, and what waits for it. The waiter may be gone: then nobody wants the answer.
+/// A callback and the receiver of its result. The result is discarded if the receiver is gone.
 fn awaited() -> (Done, oneshot::Receiver<Result<(), WalError>>) {
     let (sender, receiver) = oneshot::channel();
     (Box::new(move |result| drop(sender.send(result))), receiver)
@@ -400,7 +401,7 @@ impl Shared {
         index::remove(&*self.host.disk, &self.config.dir, generation);
     }
 
-    /// Whether a submission need not wait, be it because it will be refused.
+    /// Whether a submission can proceed without waiting, even if only to be refused.
     fn has_room(&self) -> bool {
         let state = self.lock();
         state.queue_bytes <= self.limits.queue_bytes || state.accepts().is_err()

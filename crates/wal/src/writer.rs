@@ -1,12 +1,13 @@
-//! The writer: takes everything that waits, writes it as one batch, syncs once, answers in order.
+//! The writer: writes everything queued as one batch, syncs once, and acknowledges in order.
 //!
-//! Since a batch holds all that was submitted, the table at that moment is exactly what the log says after it. That is
-//! why the first batch of a file can end with the state of every group (the very first one of a process begins with it), and why a file may be given up as soon as the
-//! table has nothing live in it. At most one batch is un-synced at any time: a sound batch behind a damaged one
-//! proves that the damaged one had been synced.
+//! A batch holds all submitted records, so the table at that moment equals the log's state after
+//! the batch. A file's first batch can therefore end with the state of every group (a process's
+//! first batch begins with it), and a file can be freed once the table has nothing live in it. At
+//! most one batch is unsynced at a time, so a valid batch after a damaged one proves that the
+//! damaged one had been synced.
 //!
-//! After a failed write or sync nothing is written any more: what reached the disk is unknown, and a second sync would
-//! report success for pages that the kernel has thrown away.
+//! Nothing is written after a failed write or sync: the disk's contents are unknown, and a second
+//! sync would report success for pages that the kernel has discarded.
 
 use crate::WalError;
 use crate::files::{self, WalFile};
@@ -26,7 +27,7 @@ use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-/// Payloads below this are copied next to their header: one slice of the kernel costs more than copying them.
+/// Smaller payloads are copied next to their header, which is cheaper than a separate I/O slice.
 const COPY_BYTES_MAX: usize = 16 << 10;
 /// Slices of one write call.
 const SLICES_MAX: usize = 1024;
@@ -70,7 +71,8 @@ pub(crate) struct Summary {
 
 /// The states that the first batch of a file holds.
 enum States {
-    /// Those that recovery found, before the batch's records: damage is judged by what this process went on from.
+    /// The recovered states, written before the records, so that later recoveries assess damage
+    /// against this process's starting state.
     Before(Summary),
     /// Those after the batch's records.
     After(Summary),
@@ -102,7 +104,7 @@ struct Placed {
 }
 
 impl Writer {
-    /// A writer that goes on behind `end`, in a new file.
+    /// A writer that continues after `end`, in a new file.
     pub(crate) fn new(shared: Arc<Shared>, end: End) -> Self {
         let recovered = Some(shared.lock().table.summary());
         let metrics = Metrics {
@@ -188,13 +190,14 @@ impl Writer {
             .is_some_and(|file| self.end.synced.offset + batch_bytes(bytes) <= file.limit)
     }
 
-    /// Entries of the oldest file that go into this batch, so that this file is given up, and those behind it in which nothing is
-    /// live: where too many are pinned, and little is live in the oldest. Where twice as many are, it may be much, as long as more
-    /// than half of all is dead: then a byte is moved at most once for each that is written.
+    /// Entries to move out of the oldest file, to free it and the dead files after it. They move
+    /// when too many files are pinned and at most a quarter of the oldest is live. With twice as
+    /// many pinned, it suffices that half of all bytes are dead; at most one byte then moves for
+    /// each byte written.
     fn choose_moves(&self, state: &State) -> Vec<(RangeId, u64, Slot)> {
         let Some(oldest) = state.table.oldest_live() else { return Vec::new() };
         let limits = &self.shared.limits;
-        // one that was not made ready before is full with less
+        // A file that was not preallocated has a lower limit.
         let sizes = state.files.range(oldest..).map(|(_, file)| file.limit);
         let pinned = sizes.clone().count();
         if pinned <= limits.pinned_files {
@@ -334,7 +337,8 @@ impl Writer {
         files::create_growing(&*self.shared.host.disk, &self.shared.config, number)
     }
 
-    /// The batch at `offset` is on stable storage: entries have places, files below `oldest` are free.
+    /// Records that the batch at `offset` is durable: sets entry locations, and frees the files
+    /// below `oldest`.
     fn tell(&self, placed: &[Placed], offset: u64, oldest: u64) {
         let current = self.current.clone().expect("a batch was just written to it");
         let generation = self.end.synced.generation;
@@ -369,7 +373,7 @@ impl Writer {
         trim::remove_files(&self.shared, surplus);
     }
 
-    /// From now on everything fails; those that wait are told.
+    /// Fails the log and all waiting callers.
     fn fail(&self, dones: Vec<Done>, error: &io::Error) {
         tracing::error!(%error, "the write-ahead log has failed");
         metrics::counter!("ashlar_wal_failures_total").increment(1);
@@ -403,7 +407,7 @@ pub(crate) async fn zero_spares(shared: Arc<Shared>) {
             Ok(Some(file)) => shared.lock().spares.push(file),
             Ok(None) => break,
             Err(error) => {
-                // no reason to stop: the writer goes on in growing files, and says so itself when it cannot
+                // Not fatal: the writer continues in growing files, and reports its own errors.
                 tracing::warn!(%error, "cannot preallocate a spare log file");
                 shared.spare_wanted.notified().await;
             }

@@ -1,5 +1,5 @@
-//! Whatever was acknowledged is there after a cut, nothing is there that was not submitted, and the order holds:
-//! the log after a cut is the log after some prefix of what was submitted, no shorter than what was acknowledged (R5, R7).
+//! After a power loss, the log equals a prefix of the submissions that includes all acknowledged
+//! ones (R5, R7).
 
 use super::*;
 use crate::GroupHealth;

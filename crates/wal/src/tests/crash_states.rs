@@ -1,10 +1,11 @@
-//! Every crash state of short scripts: for each moment of a script, the log as a power cut may leave it, with the un-synced
-//! sectors, lengths and names kept or dropped in all ways where these are few, and in a sample of them where they are many.
-//! Each distinct image is opened once: it says what the log said after some prefix of what was submitted, no shorter than
-//! what was acknowledged; nothing is called corrupt; and the log goes on (R5, R6, R7).
+//! Enumerates the crash states of short scripts. At each step, unsynced sectors, lengths and names
+//! are kept or dropped in every combination, or in a sample if there are many. Each distinct image
+//! must recover to a prefix of the submissions that includes all acknowledged ones, report no
+//! corruption, and accept writes (R5, R6, R7).
 //!
-//! One test plays every script of up to four operations. The others are longer stories, whose writer has a thread of its
-//! own. Each has a floor of distinct images, together more than 100,000 (`docs/guarantees.md`).
+//! One test plays every script of up to four operations. The others are longer scenarios with a
+//! real writer thread. Each requires a minimum of distinct images, together more than 100,000
+//! (`docs/guarantees.md`).
 
 use super::crash::{Model, Models, all_seen};
 use super::*;
@@ -20,7 +21,7 @@ const SHORT_FILE_BYTES: u64 = 6 << 10;
 /// Images of this many end in a second cut, and are opened again.
 const REOPENED: usize = 16;
 
-/// All that a log says.
+/// The observable state of a log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Said {
     models: Models,
@@ -36,9 +37,9 @@ struct Script {
     wal: Wal,
     /// What the log says after none, one, two … submits.
     said: Vec<Arc<Said>>,
-    /// Of each submit the moment before which it was not begun …
+    /// For each submission, the step at which it began.
     begun: Vec<usize>,
-    /// … and that from which on it was acknowledged.
+    /// For each submission, the step at which it was acknowledged.
     acknowledged: Vec<usize>,
     answers: Vec<Answer>,
     count: u64,
@@ -74,7 +75,7 @@ impl Script {
         self.said.last().expect("there is a first")
     }
 
-    /// From now on the log may say this. What is given back tells whether it is durable.
+    /// Adds an allowed state, and returns the callback that reports its durability.
     fn begin(&mut self, said: Said) -> impl FnOnce(Result<(), WalError>) + Send + use<> {
         self.said.push(Arc::new(said));
         self.begun.push(self.disk.steps());
@@ -89,7 +90,8 @@ impl Script {
         self.submit_and(group, records, || ());
     }
 
-    /// What `work` submits lies in one batch: the answer to a vote before it holds the writer until all of it waits.
+    /// Puts all submissions of `work` into one batch, by blocking the writer in the callback of a
+    /// preceding vote.
     fn together(&mut self, work: impl FnOnce(&mut Self)) {
         self.settle();
         let (release, released) = mpsc::sync_channel::<()>(0);
@@ -181,7 +183,7 @@ impl Script {
         self.wal = open_on(&self.disk);
     }
 
-    /// Ends, and judges every moment; each with about so many images.
+    /// Ends the script, and checks about `images_a_moment` crash images for each step.
     fn judge(mut self, name: &str, images_a_moment: usize) -> Tally {
         self.settle();
         close(&self.wal);
@@ -220,7 +222,7 @@ impl Tally {
         Self { name: name.to_owned(), file_bytes, tried: 0, seen: HashMap::new() }
     }
 
-    /// Opens an image, if it is new, and looks whether it says what it may.
+    /// Recovers a new image, and checks that its state is allowed.
     async fn judge(&mut self, image: &SimDisk, allowed: &[Arc<Said>], moment: usize) {
         self.tried += 1;
         let fingerprint = image.fingerprint();
@@ -236,7 +238,7 @@ impl Tally {
             let when = format!("{} at moment {moment}, image {fingerprint:016x}", self.name);
             panic!("{when}: {said:?}\nis none of\n{allowed:?}");
         };
-        // the script's own: what was read would hold all payloads once more
+        // Shares the script's copy, because the recovered one would duplicate all payloads.
         self.seen.insert(fingerprint, Arc::clone(found));
     }
 
@@ -247,7 +249,7 @@ impl Tally {
     }
 }
 
-/// What an image says; and it goes on.
+/// Returns an image's recovered state, and checks that the log accepts writes.
 async fn look_at(image: &SimDisk, file_bytes: u64, is_opened_again: bool) -> Said {
     let wal = open_here(image, file_bytes);
     let said = says(&wal);
@@ -393,7 +395,7 @@ impl Script {
     }
 }
 
-/// What comes before the last operation of a script is another script: so each is cut in its last one.
+/// Every prefix of a script is a script too, so only the last operation needs power losses.
 #[test]
 fn a_cut_in_every_script_of_up_to_four_operations() {
     let mut tally = Tally::new("every short script", SHORT_FILE_BYTES);
@@ -534,7 +536,7 @@ fn a_cut_while_a_log_is_opened_again() {
     script.judge("reopened", 4_096).is_at_least(9_000);
 }
 
-/// Of each write of a script, everything behind each of its bytes is lost.
+/// Truncates each write of a script after each of its bytes.
 #[test]
 fn a_cut_behind_every_byte_of_every_batch() {
     let mut script = Script::new();

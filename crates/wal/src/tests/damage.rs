@@ -53,7 +53,7 @@ fn damage_in_every_sector_but_the_last_batch_is_corruption() {
     }
 }
 
-/// What has rotted may be more than one of its numbers.
+/// Corruption may cover more than one header field.
 #[test]
 fn r1_no_sixteen_bad_bytes_in_a_row_hide_that_there_was_a_last_batch() {
     let last = 512 + 3 * 1024;
@@ -153,7 +153,7 @@ fn a_cold_group_does_not_pin_files_for_ever() {
     assert_eq!(state(&wal, 2).health, GroupHealth::Sound);
 }
 
-/// It has taken much within a moment, too little for a snapshot, and then nothing more.
+/// The group wrote a burst too small for a Raft snapshot, and then went idle.
 #[test]
 fn l1_a_cold_group_that_fills_most_of_a_file_does_not_pin_all_later_ones() {
     let disk = SimDisk::new();
@@ -210,7 +210,8 @@ fn r5_what_a_failed_sync_left_in_memory_is_no_entry_when_a_process_begins_anew()
     disk.fail_sync_after(0);
     put(&wal, 1, Record::Append(vec![entry(2, 1, 600)])).unwrap_err();
     close(&wal);
-    // another process, and the power stays on: what it shows others will count on
+    // Restart without a power loss. The recovered state must be durable, because peers will rely on
+    // it.
     disk.forget_failed_syncs();
     let wal = open(&disk);
     let shown = entries(&wal, 1);
@@ -253,7 +254,7 @@ fn a_full_disk_fails_the_log_with_its_reason() {
     assert!(result.unwrap_err().to_string().contains("no storage space"));
 }
 
-/// The writer goes on while a spare is zeroed, and where it finds no room its node ends.
+/// The writer continues while a spare is zeroed, and the node stops if it runs out of space.
 #[test]
 fn l1_a_spare_leaves_as_much_room_as_it_takes_and_takes_none_where_it_is_not_finished() {
     let sim = SimDisk::new();
@@ -368,7 +369,7 @@ fn of_another_log(offset: u64) -> Vec<u8> {
     sector
 }
 
-/// Then no file says of which log they are, and what else does lies among what clients have sent.
+/// The log id must then come from later headers, which are mixed with client data.
 #[test]
 fn l1_what_a_client_has_sent_decides_nothing_where_no_file_has_a_sound_first_header() {
     for sent in [newer(), of_another_log(512)] {
@@ -387,7 +388,7 @@ fn l1_what_a_client_has_sent_decides_nothing_where_no_file_has_a_sound_first_hea
     }
 }
 
-/// A file that is used again has behind its end what it had before.
+/// A recycled file has old data after its end.
 #[test]
 fn l1_numbers_that_a_client_has_sent_are_not_taken_for_a_torn_batch() {
     let (generation, end) = (1_u64, 512 + 4 * 1024);

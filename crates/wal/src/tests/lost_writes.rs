@@ -1,5 +1,5 @@
-//! Writes that a disk calls done and has lost, or has put elsewhere. Nobody can know that when it happens; whoever reads them
-//! does, and so does the next open.
+//! Writes that a disk acknowledges but loses or misdirects. They are detected only by a later read
+//! or open.
 
 use super::*;
 use crate::GroupHealth;
@@ -8,7 +8,8 @@ use ashlar_host::{Disk, Fault, FaultyDisk, OpenMode, Operation, Trouble};
 /// A vote and as many entries, each written by itself.
 const ENTRIES: u64 = 4;
 
-/// A log of which the disk has one write less; closed. Whoever read the entry in it has met an error, and never other bytes.
+/// A closed log whose disk has lost one write. Reading the affected entry returned an error, never
+/// wrong bytes.
 fn written_but_for(nth: u64, trouble: Trouble) -> SimDisk {
     let sim = SimDisk::new();
     let disk = FaultyDisk::new(Arc::new(sim.boot()));
@@ -38,7 +39,7 @@ fn r5_what_the_disk_has_lost_or_put_elsewhere_is_never_read_and_is_corruption_fo
         for nth in 0..=ENTRIES {
             let disk = written_but_for(nth, trouble);
             let wal = open(&disk);
-            // nothing here says that there was one more: the leader that counts on it does
+            // Only the leader, and nothing in this log, knows that there was another entry.
             let is_hidden = nth == ENTRIES && trouble == Trouble::Lost;
             let health = if is_hidden { GroupHealth::Sound } else { GroupHealth::Corrupt };
             assert_eq!(state(&wal, 1).health, health, "write {nth}, {trouble:?}");
@@ -48,7 +49,7 @@ fn r5_what_the_disk_has_lost_or_put_elsewhere_is_never_read_and_is_corruption_fo
     }
 }
 
-/// Whoever keeps copies of a log in the cluster that it is of has them in the log, too.
+/// A copy of a log that is stored in its own cluster also appears in the log.
 #[test]
 fn r5_a_copy_of_a_batch_in_a_first_write_that_was_torn_is_no_sign_of_a_lost_one() {
     let disk = SimDisk::new();
@@ -124,7 +125,7 @@ fn r1_a_vote_in_the_only_batch_of_a_file_is_not_forgotten_without_a_word_when_th
     assert!(!files(&disk).contains(&path), "what it has left is never read as new");
 }
 
-/// What lies behind it is of an earlier use, by which the file is known to be free.
+/// The rest of the file is from an earlier use, which makes the file look free.
 #[test]
 fn r1_a_vote_in_the_only_batch_of_a_file_that_was_used_again_is_not_forgotten_either() {
     let disk = SimDisk::new();
