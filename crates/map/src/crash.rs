@@ -1,9 +1,9 @@
-//! What an engine owes after a crash, as one suite for all engines and for every way to crash.
+//! The crash-consistency suite for all engines and all kinds of crash.
 //!
-//! A life of a map is a run of batches that follow from a seed, with a sync now and then. After the crash the map has
-//! what a whole number of them has made, in their order: no fewer than the last sync covered. Whoever crashes keeps of
-//! each life its seed and two numbers; [`judge`] does the rest. An engine may also refuse to open, because the map is a
-//! volatile view; a state that opens and is none of these is a broken promise.
+//! A process run (a *life*) writes batches derived from a seed, with occasional syncs. After a
+//! crash, the map must hold a prefix of the batches that includes all synced ones. The test records
+//! each run's seed and two counts, and [`judge`] checks the map. An engine may refuse to open,
+//! because the map can be rebuilt; opening with any other state is a bug.
 
 use ashlar_catalog::{OrderedMap, Writes};
 use std::collections::BTreeMap;
@@ -14,19 +14,19 @@ const KEYS: u64 = 600;
 const ROWS_A_BATCH_MAX: u64 = 24;
 /// Many journal pages a batch: one that is torn in the middle is likely.
 const VALUE_BYTES_MAX: u64 = 3_000;
-/// The row that every batch writes: of which life it is, and which of its batches.
+/// The row in which every batch records its run and its number.
 const MARK: &[u8] = b"mark";
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// What is known of a life.
+/// The record of one process run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Life {
     /// All its batches follow from this. No two lives of a map share it.
     pub seed: u64,
-    /// So many batches were written when the last sync that returned was begun.
+    /// The batches written before the last completed sync began.
     pub synced: u64,
-    /// So many were begun to be written. Of a life that was judged: how many are there.
+    /// The batches whose write began. Once the run has been checked, the number that survived.
     pub written: u64,
 }
 
@@ -70,7 +70,7 @@ impl Author {
         writes
     }
 
-    /// Bytes that no other batch writes, and that no engine can make small.
+    /// Unique, incompressible bytes.
     fn value(&mut self) -> Vec<u8> {
         let words = self.roll(VALUE_BYTES_MAX) / 8;
         (0..words).flat_map(|_| self.next().to_le_bytes()).collect()
@@ -88,10 +88,10 @@ impl Author {
     }
 }
 
-/// How many batches of the last life a map has, after all that is left of the lives before it.
+/// Checks the map against all runs, and returns how many batches of the last one survived.
 ///
 /// # Errors
-/// What is wrong, where it has none of the states that it may have.
+/// Describes the mismatch if the map has none of the allowed states.
 pub fn judge(map: &dyn OrderedMap, lives: &[Life]) -> Result<u64, String> {
     let found = rows(map)?;
     let Some((last, before)) = lives.split_last() else {

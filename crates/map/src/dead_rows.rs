@@ -1,18 +1,21 @@
-//! When a map is worth compacting whole.
+//! Decides when to run a full compaction.
 //!
-//! An LSM tree keeps a mark of every row that was removed until compaction has carried it below the last copy of that row.
-//! Scans step over the marks one by one: a page of a bucket from which most keys were deleted costs what was deleted, and
-//! not what it shows (C4). fjall compacts by size alone, and marks are small: where little is written, they stay.
+//! An LSM tree keeps a tombstone for each removed row until compaction carries it below the row's
+//! last copy. Scans step over tombstones one by one, so listing a mostly deleted bucket costs time
+//! in proportion to the deleted keys (C4). fjall compacts by size alone, and tombstones are small,
+//! so they persist under a light write load.
 //!
-//! So somebody looks at the map every [`TIDY_PERIOD`]. All of it is compacted when the dead rows of all looks since the last
-//! time, added up, are more than half of what would be written anew: many go within a minute, a few within hours. First what
-//! lies in memory is flushed, because no compaction reaches it there. The figures are in `docs/adr/0034`.
+//! The map is therefore checked every [`TIDY_PERIOD`]. A full compaction is due when the dead rows,
+//! summed over all checks since the last one, exceed half of all rows: many are removed within a
+//! minute, a few within hours. The memtable is flushed first, because compaction does not reach it.
+//! The figures are in `docs/adr/0034`.
 //!
-//! A row that was replaced is in the way only until it is flushed. That comes with further writes, so it is done too where none
-//! come and much lies in memory.
+//! A replaced row slows scans only until it is flushed. Further writes normally cause that, so a
+//! large memtable is also flushed when the map is idle.
 //!
-//! A full compaction is cancelled if too many writes queue up behind it, so it starts only when the recent write rate would let it
-//! finish. Large maps also pause between full compactions to limit disk wear, except after a mass deletion.
+//! A full compaction is cancelled if too many writes queue up behind it, so it starts only when the
+//! recent write rate would let it finish. Large maps also pause between full compactions to limit
+//! disk wear, except after a mass deletion.
 
 use crate::on_fjall::seal_bytes;
 use parking_lot::Mutex;
@@ -21,7 +24,7 @@ use std::time::Duration;
 
 /// How often a map is to be tidied ([`ashlar_catalog::OrderedMap::tidy`]).
 pub const TIDY_PERIOD: Duration = Duration::from_secs(5);
-/// So many cost a page nothing that anybody would see.
+/// Fewer dead rows do not noticeably slow a listing.
 const DEAD_MIN: u64 = 1000;
 /// A map up to this size needs no pause between full compactions.
 const SMALL_BYTES: u64 = 512 << 20;
@@ -29,13 +32,13 @@ const SMALL_BYTES: u64 = 512 << 20;
 const WEAR_BYTES_PER_SECOND: u64 = 2 << 20;
 /// There is no pause if one row in this many is dead. The cost is then proportional to the deletions.
 const MASS_DELETION_RATIO: u64 = 10;
-/// What is surely compacted in a second.
+/// A conservative compaction rate.
 const BYTES_PER_SECOND: u64 = 64 << 20;
 /// The most memtables that are expected to fill during a full compaction. It is cancelled at eight.
 const BACKLOG_MEMTABLES: u64 = 6;
-/// A map rests when no more than this is written between two looks: nodes always have something to say.
+/// A map is idle if at most this much is written between two checks. Nodes always write a little.
 const REST_BYTES: u64 = 64 << 10;
-/// It is flushed when it has rested for so many looks.
+/// An idle map is flushed after this many checks.
 const REST_LOOKS: u32 = 6;
 /// Less than this is left in memory, where it costs a scan little.
 const REST_FLUSH_BYTES: u64 = 4 << 20;
@@ -55,11 +58,11 @@ pub(crate) struct DeadRows {
 
 #[derive(Debug, Default)]
 struct Looks {
-    /// The dead rows of each look since all was compacted last, added up.
+    /// The dead rows, summed over all checks since the last full compaction.
     borne: u64,
-    /// How many there were when what lies in memory was flushed to be compacted; `None`: it was not.
+    /// The dead rows at the flush that precedes a compaction; `None` before that flush.
     flushed: Option<u64>,
-    /// How many looks in a row have found that nearly nothing was written.
+    /// Consecutive checks that found the map idle.
     rested: u32,
     /// Time since the last full compaction, attempt or start.
     paused_seconds: u64,
@@ -76,7 +79,7 @@ impl Looks {
     }
 }
 
-/// A map as a look finds it.
+/// The size of a map at a check.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Size {
     /// Rows of all kinds, dead ones too: what a compaction reads.
@@ -87,30 +90,30 @@ pub(crate) struct Size {
     pub(crate) unflushed_bytes: u64,
 }
 
-/// What a look at a map comes to.
+/// The result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Due {
     /// Nothing, or not now.
     Nothing,
-    /// What lies in memory is to be flushed.
+    /// Flush the memtable.
     Flush,
-    /// All is to be compacted.
+    /// Run a full compaction.
     Compaction,
 }
 
 impl DeadRows {
-    /// Of a map in which so many lie already.
+    /// Starts with `count` dead rows.
     pub(crate) fn new(count: u64, memtable_bytes: u64) -> Self {
         Self { count: AtomicU64::new(count), memtable_bytes, ..Self::default() }
     }
 
-    /// So many rows were removed, and so much was written.
+    /// Records removed rows and written bytes.
     pub(crate) fn note(&self, removed: u64, bytes: u64) {
         self.count.fetch_add(removed, Ordering::Relaxed);
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// One more look at the map.
+    /// Performs one periodic check.
     pub(crate) fn look(&self, size: Size) -> Due {
         let written_bytes = self.written_bytes.swap(0, Ordering::Relaxed);
         let count = self.count.load(Ordering::Relaxed);
@@ -136,7 +139,8 @@ impl DeadRows {
         Due::Flush
     }
 
-    /// All was compacted, but for so many dead rows: a view that was held may have kept them.
+    /// Records a full compaction. `left` dead rows remain, for example because an open view needs
+    /// them.
     pub(crate) fn compacted(&self, left: u64) {
         let gone = self.begin_anew().unwrap_or(0).saturating_sub(left);
         self.count.fetch_sub(gone, Ordering::Relaxed);
@@ -150,7 +154,7 @@ impl DeadRows {
         self.attempted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok()
     }
 
-    /// It could not be compacted: it is tried again when it has become worth it once more.
+    /// Postpones a failed compaction until it is due again.
     pub(crate) fn put_off(&self) {
         self.begin_anew();
     }

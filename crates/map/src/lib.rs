@@ -1,7 +1,8 @@
-//! Engines of the ordered map on which a catalog stands, and the node's log of metrics and events.
+//! The key-value store engines under the catalog, and the node's log of metrics and events.
 //!
-//! fjall by default, sled by configuration, an in-memory twin for simulations; each in one file, all under one
-//! conformance suite ([`conformance`]). Whatever the engine, the map is a volatile view: the log is the truth.
+//! fjall is the default, sled is configurable, and simulations use in-memory engines. All pass one
+//! suite ([`conformance`]). With any engine the store is derived state: the Raft log is
+//! authoritative.
 
 mod conformance;
 pub mod crash;
@@ -45,11 +46,12 @@ pub enum Engine {
     Sled,
     /// Nothing is kept over a stop.
     Memory,
-    /// In memory too, with a journal of its batches: the twin of those on disk where crashes are simulated.
+    /// In memory, with a journal of its batches. It models the on-disk engines in crash
+    /// simulations.
     Journal,
 }
 
-/// A name that is none of an engine. Operators read this: it offers neither of those in memory, which are for tests and simulations.
+/// An unknown engine name. The message is for operators, so it omits the in-memory test engines.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown metadata engine '{0}': use fjall or sled")]
 pub struct BadEngine(String);
@@ -68,7 +70,7 @@ impl std::str::FromStr for Engine {
 }
 
 impl Engine {
-    /// Whether what it left behind after an unclean stop is not to be trusted, though it may open.
+    /// Whether the engine's files are unreliable after an unclean stop, even if they open.
     pub fn must_be_clean(self) -> bool {
         match self {
             Self::Fjall | Self::Memory | Self::Journal => false,
@@ -93,8 +95,8 @@ impl Engine {
     }
 }
 
-/// Throws away what lies in `dir`, so that no crash leaves a part of it there: a part may open, and be taken for a map.
-/// A mark beside it lasts until all is gone.
+/// Deletes the store in `dir`. A marker beside it persists until the deletion is complete, because
+/// a partial store might open as if it were valid.
 pub fn discard(disk: &(dyn Disk + 'static), dir: &Path) -> std::io::Result<()> {
     let mark = discard_mark(dir);
     disk.replace(&mark, b"")?;
@@ -107,8 +109,8 @@ pub fn discard(disk: &(dyn Disk + 'static), dir: &Path) -> std::io::Result<()> {
     sync_parent()
 }
 
-/// Whether what lies in `dir` is to be discarded before anything is opened there: a crash has cut a [`discard`] short, so that
-/// it may be a part of a map, or it was condemned.
+/// Whether `dir` must be discarded before use, because a crash interrupted [`discard`] or the store
+/// was condemned.
 pub fn is_half_discarded(disk: &(dyn Disk + 'static), dir: &Path) -> bool {
     disk.exists(&discard_mark(dir)) && !has_value_log_mark(disk, dir)
 }
@@ -117,10 +119,11 @@ fn has_value_log_mark(disk: &(dyn Disk + 'static), dir: &Path) -> bool {
     disk.read(&discard_mark(dir)).is_ok_and(|mark| mark == VALUE_LOG_MARK)
 }
 
-/// Says, durably, that the map in `dir` is not to be opened again, and why. It may still be in use.
+/// Durably marks the store in `dir` as unusable for future opens, with a reason. It may still be in
+/// use.
 pub fn condemn(disk: &(dyn Disk + 'static), dir: &Path, why: &str) -> std::io::Result<()> {
     let mark = discard_mark(dir);
-    // a full disk may still have room for a name
+    // A full disk may still have space for an empty file.
     disk.replace(&mark, why.as_bytes()).or_else(|_| disk.replace(&mark, b""))
 }
 
@@ -134,11 +137,13 @@ fn discard_mark(dir: &Path) -> PathBuf {
     dir.with_extension("discarded")
 }
 
-/// Opens what lies in `dir`, and has that noted for as long as it takes: the next start is to know if this one does not survive it.
+/// Runs `open` with a marker in place, so that the next start can tell if opening `dir` crashed the
+/// process.
 pub fn open_noted<T>(disk: &(dyn Disk + 'static), dir: &Path, open: impl FnOnce() -> T) -> T {
     let noted = note_opening(disk, dir);
     let opened = open();
-    // also where this opening was not noted: whatever ended an earlier one, it was nothing that lies here
+    // Clear the marker even if this attempt was not recorded: the store cannot have caused the
+    // earlier crashes.
     let struck_off = note_opened(disk, dir);
     if let Err(error) = noted.and(struck_off) {
         let dir = dir.display();
@@ -147,14 +152,14 @@ pub fn open_noted<T>(disk: &(dyn Disk + 'static), dir: &Path, open: impl FnOnce(
     opened
 }
 
-/// Says, durably, that the map in `dir` is about to be opened. An engine asserts some of what it reads then, and a damaged file may
-/// end the process: at every start.
+/// Durably counts an attempt to open the store in `dir`. Engines assert on data that they read, so
+/// a damaged file could abort every start.
 pub fn note_opening(disk: &(dyn Disk + 'static), dir: &Path) -> std::io::Result<()> {
     let times = unended_openings(disk, dir) + 1;
     disk.replace(&opening_mark(dir), &vec![b'.'; times])
 }
 
-/// The process lives on, whether the map has opened or not. It need not have been noted before.
+/// Removes the marker, if any. The process survived the attempt, whether or not the store opened.
 fn note_opened(disk: &(dyn Disk + 'static), dir: &Path) -> std::io::Result<()> {
     let mark = opening_mark(dir);
     if disk.exists(&mark) {
@@ -163,7 +168,7 @@ fn note_opened(disk: &(dyn Disk + 'static), dir: &Path) -> std::io::Result<()> {
     dir.parent().map_or(Ok(()), |parent| disk.sync_dir(parent))
 }
 
-/// How often in a row nobody has come back who was about to open the map in `dir`.
+/// The number of consecutive attempts to open `dir` that never returned.
 pub fn unended_openings(disk: &(dyn Disk + 'static), dir: &Path) -> usize {
     disk.read(&opening_mark(dir)).map_or(0, |mark| mark.len())
 }
@@ -172,10 +177,11 @@ fn opening_mark(dir: &Path) -> PathBuf {
     dir.with_extension("opening")
 }
 
-/// What Linux says of a sector that cannot be read (EIO), and of a file system whose own checks fail (EBADMSG, EUCLEAN).
+/// Linux's errors for an unreadable sector (EIO) and for a corrupt file system (EBADMSG, EUCLEAN).
 const UNREADABLE: [i32; 3] = [5, 74, 117];
 
-/// Whether a file is gone, cut or unreadable. Whatever else the system says may pass: no memory, too many open files.
+/// Whether a file is missing, truncated or unreadable. Other errors, such as a lack of memory or
+/// descriptors, may be transient.
 fn is_loss(error: &std::io::Error) -> bool {
     use std::io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
     matches!(error.kind(), NotFound | UnexpectedEof | InvalidData)
@@ -187,7 +193,8 @@ pub fn open(engine: Engine, dir: &Path) -> Result<Arc<dyn OrderedMap>, MapError>
     open_on(&RealDisk, engine, dir)
 }
 
-/// The same, where an engine of ours keeps what it has on this disk. Those of others go to the system's.
+/// Like [`open`], but the journal engine uses `disk`. fjall and sled always use the real file
+/// system.
 pub fn open_on(
     disk: &(dyn Disk + 'static),
     engine: Engine,

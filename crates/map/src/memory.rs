@@ -1,6 +1,6 @@
-//! The in-memory twin: what a simulation runs on, and what the other engines are compared with.
+//! The in-memory engine, for simulations and as the reference for the other engines.
 //!
-//! It forgets at a cut what was written since the last sync, as the worst disk would.
+//! A simulated power loss discards everything written since the last sync.
 
 use crate::versioned::{Row, Rows, Versioned};
 use ashlar_catalog::{MapError, OrderedMap, View, Writes};
@@ -17,7 +17,7 @@ pub struct MemMap {
 #[derive(Default)]
 struct Memory {
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// What those get who read a row.
+    /// Injected read errors, by key.
     troubles: BTreeMap<Vec<u8>, MapError>,
 }
 
@@ -36,14 +36,14 @@ impl Default for MemMap {
 }
 
 impl MemMap {
-    /// The power is cut: what was written since the last sync is gone. Views of before are void.
+    /// Simulates a power loss: discards unsynced writes, and invalidates earlier views.
     pub fn cut(&self) {
         let synced = self.synced.lock();
         let back = Writes(self.map.alone().overlay.back_to(*synced));
         self.map.write(back).expect("memory takes every write");
     }
 
-    /// From now on whoever reads the row, or comes by it in a scan, meets an error, as an engine does on a disk.
+    /// Makes every later read or scan of this row fail with `error`.
     pub fn fail_at(&self, key: &[u8], error: MapError) {
         self.map.alone().rows.troubles.insert(key.to_vec(), error);
     }

@@ -37,7 +37,7 @@ pub struct Event {
     pub text: String,
 }
 
-/// The history of one node. Cheap to clone.
+/// One node's log of metrics and events. Cheap to clone.
 #[derive(Clone)]
 pub struct History {
     series: sled::Tree,

@@ -77,27 +77,28 @@ pub(crate) fn cached_files() -> usize {
     (limit.unwrap_or(usize::MAX) / 8).clamp(16, 900)
 }
 
-/// What opening or reading has met.
+/// Classifies an error from opening or reading.
 fn failed(error: &fjall::Error) -> MapError {
     let may_pass = match error {
         fjall::Error::Io(system) | fjall::Error::Storage(fjall::LsmError::Io(system)) => {
             !is_loss(system)
         }
         fjall::Error::Locked | fjall::Error::KeyspaceDeleted => true,
-        // a checksum, a header or a tag: a file does not have what was written
+        // A bad checksum, header or tag means that a file is corrupt.
         _ => false,
     };
     let said = format!("fjall: {error}");
     if may_pass { MapError::Failed(said) } else { MapError::Broken(said) }
 }
 
-/// A write, a sync, a flush or a compaction has failed: from then on fjall takes nothing, and does not say which of them it was.
+/// After a failed write, sync, flush or compaction, fjall rejects all writes without reporting
+/// which failed.
 fn ended(error: &fjall::Error) -> MapError {
     MapError::Broken(format!("fjall no longer accepts writes: {error}"))
 }
 
-/// The dead rows in tables, as [`FjallMap::write`] counts them. fjall counts those too that are in the way of no scan, and they are
-/// most of all; so these are visited.
+/// The dead rows in tables, as [`FjallMap::write`] counts them. Most of fjall's tombstones are in
+/// key spans that are never scanned, so those are counted and subtracted.
 fn dead_in_tables(rows: &Keyspace) -> Result<u64, fjall::Error> {
     let (from, to) = unscanned_rows();
     let to = to.map_or(Bound::Unbounded, |to| Bound::Excluded(UserKey::from(to)));
@@ -212,7 +213,7 @@ impl FjallMap {
         Ok(())
     }
 
-    /// Writes all tables anew as one run, without what was removed. Views that are held keep what they see.
+    /// Rewrites all tables as one run without deleted rows. Open views are unaffected.
     fn compact(&self, bytes: u64) -> Result<(), MapError> {
         // The output may be much smaller than the input, so it is worth an attempt without space for a full copy.
         if spare_bytes(&self.dir) <= bytes && !self.dead.claim_attempt() {
@@ -278,7 +279,7 @@ impl OrderedMap for FjallMap {
         match self.dead.look(size) {
             Due::Nothing => Ok(()),
             Due::Flush => self.seal().map_err(|error| ended(&error)),
-            // what was to be flushed still lies in memory
+            // The preceding flush has not finished.
             Due::Compaction if self.rows.sealed_memtable_count() > 0 => Ok(()),
             Due::Compaction => self.compact(size.bytes),
         }

@@ -1,8 +1,10 @@
-//! The twin in memory with a journal of its batches, on the host's disk: a crash leaves of it what it leaves of the engines on
-//! disk ([`crate::crash`]). So a simulation meets maps that are behind their logs, and not only empty ones.
+//! The in-memory engine with a journal on the host's disk. It has the crash behaviour of the
+//! on-disk engines ([`crate::crash`]), so simulations see stores that lag behind their logs, and
+//! not only empty ones.
 //!
-//! One file, a record a batch: the length and the CRC32C of its rows, four bytes each, then the rows. Whoever opens it reads up
-//! to the first record that is not whole, and cuts off what follows. It only grows: a simulation is short.
+//! The journal is one file with a record per batch: the length and CRC32C of the rows, four bytes
+//! each, then the rows. Opening truncates it at the first incomplete record. It is never compacted,
+//! because simulations are short.
 
 use crate::MemMap;
 use crate::value_log::Files;
@@ -25,7 +27,7 @@ pub(crate) struct JournalMap {
 struct Journal {
     file: Box<dyn File>,
     end: u64,
-    /// After a failed write or sync nobody knows what the file has: it takes nothing more.
+    /// After a failed write or sync the file's contents are unknown, so further writes are refused.
     has_failed: bool,
 }
 
@@ -86,12 +88,12 @@ impl Journal {
             map.write(writes).map_err(io::Error::other)?;
             rest = behind;
         }
-        // so that it does not keep what was replaced
+        // Releases the replaced rows.
         map.sync().map_err(io::Error::other)?;
         let file = disk.open(&path, OpenMode::ReadWrite)?;
         let end = (bytes.len() - rest.len()) as u64;
         if !rest.is_empty() {
-            // or a later crash could leave it behind new records
+            // A later crash could otherwise leave the old tail after new records.
             file.set_len(end)?;
             file.sync_data()?;
         }
@@ -121,7 +123,7 @@ fn broken(error: &io::Error) -> MapError {
     MapError::Broken(format!("journal: {error}"))
 }
 
-/// What the journal has of a batch.
+/// Encodes a batch as a journal record.
 fn record(writes: &Writes) -> Vec<u8> {
     let mut rows = Vec::new();
     for (key, value) in &writes.0 {
@@ -143,7 +145,7 @@ fn put(rows: &mut Vec<u8>, bytes: &[u8]) {
     rows.extend_from_slice(bytes);
 }
 
-/// The first batch, and what follows it; `None`: there is none that is whole. A record of zeroes is none.
+/// The first batch and the remaining bytes; `None` if the record is incomplete or all zeroes.
 fn first(bytes: &[u8]) -> Option<(Writes, &[u8])> {
     let (length, rest) = number(bytes)?;
     let (crc, rest) = number(rest)?;

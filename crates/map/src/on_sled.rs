@@ -1,8 +1,9 @@
 //! sled as an ordered map.
 //!
-//! sled has batches and no snapshots: these are made beside it ([`crate::versioned`]). Its flush is `sync_file_range`
-//! without fsync, and lost acknowledged data in power cuts when it was trusted: so an own fsync of its file follows each
-//! flush. After an unclean stop the directory is thrown away and rebuilt ([`crate::Engine::must_be_clean`]).
+//! sled has batches but no consistent views, so [`crate::versioned`] adds them. Its flush uses
+//! `sync_file_range` without fsync, which has lost acknowledged data at power loss, so an fsync
+//! follows each flush. After an unclean stop the directory is discarded and rebuilt
+//! ([`crate::Engine::must_be_clean`]).
 
 use crate::is_loss;
 use crate::sled_guard::CloseGuard;
@@ -27,7 +28,7 @@ struct Tree {
     _guard: CloseGuard,
 }
 
-/// What opening or reading has met.
+/// Classifies an error from opening or reading.
 fn failed(error: &sled::Error) -> MapError {
     let may_pass = match error {
         sled::Error::Io(system) => !is_loss(system),
@@ -107,8 +108,8 @@ impl Rows for Tree {
     }
 }
 
-/// Waits until sled has let go of a directory, if it had it. Its own threads keep the lock for some time after all has been dropped,
-/// so that the same process could not open it again.
+/// Waits until sled has released a directory. Its threads keep the lock for a while after the last
+/// handle is dropped, which would prevent reopening.
 #[cfg(test)]
 #[expect(clippy::disallowed_types, reason = "sled locks a file of the system's")]
 pub(crate) fn until_closed(dir: &Path) {

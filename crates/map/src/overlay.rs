@@ -1,7 +1,9 @@
-//! Snapshots over an engine that has none: the values that writes replaced, for as long as a view may ask for them.
+//! Consistent views for an engine that lacks them, by keeping replaced values while a view may need
+//! them.
 //!
-//! A version counts the writes. A view is a version, and each row that a later write replaced is kept here with the
-//! version that replaced it; what is not here is as the engine has it. Nothing is kept while nobody looks back.
+//! A version counts the writes, and a view holds one version. A replaced row is kept with the
+//! version that replaced it; all other rows are read from the engine. Without open views, nothing
+//! is kept.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -9,7 +11,7 @@ use std::ops::Bound;
 /// A row as it was: `None`, there was none.
 type Old = Option<Vec<u8>>;
 
-/// The replaced rows, and who may still ask for them.
+/// The replaced rows, and the versions that views hold.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
     version: u64,
@@ -26,7 +28,7 @@ impl Overlay {
         self.version
     }
 
-    /// Lets a held state go, and forgets what nobody can ask for any more.
+    /// Releases a version, and drops the rows that no view needs.
     pub(crate) fn release(&mut self, version: u64) {
         let Some(count) = self.held.get_mut(&version) else { return };
         *count -= 1;
@@ -51,13 +53,13 @@ impl Overlay {
         });
     }
 
-    /// A write begins: the version that its rows replace others by.
+    /// Starts a write, and returns its version.
     pub(crate) fn begin_write(&mut self) -> u64 {
         self.version += 1;
         self.version
     }
 
-    /// Whether the row that is about to be replaced can still be asked for.
+    /// Whether a view may still need the row that is about to be replaced.
     pub(crate) fn wants(&self, key: &[u8]) -> bool {
         let since = self.replaced.get(key).and_then(|rows| rows.last()).map_or(0, |&(by, _)| by);
         self.held.last_key_value().is_some_and(|(&newest, _)| newest >= since)

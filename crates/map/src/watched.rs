@@ -1,7 +1,7 @@
-//! A map that says when it turns out to be broken.
+//! A wrapper that reports engine corruption.
 //!
-//! Everybody who reads or writes rows may be the first to meet that: a request, an entry that is applied, a snapshot. Each
-//! gets the error as before; what follows from it is told to one who can do something about it.
+//! Any reader or writer may find the corruption first: a request, apply or a Raft snapshot. Each
+//! still gets the error, and one handler is notified so that it can act.
 
 use ashlar_catalog::{MapError, OrderedMap, View, Visit, VisitSize, Writes};
 use std::sync::Arc;
@@ -18,7 +18,8 @@ struct WatchedView {
     tell: Arc<Tell>,
 }
 
-/// The same map. `tell` hears of each [`MapError::Broken`], with its reason, before whoever has met it.
+/// Wraps `map`. `tell` receives the reason of each [`MapError::Broken`] before the caller gets the
+/// error.
 pub fn watched(
     map: Arc<dyn OrderedMap>,
     tell: impl Fn(&str) + Send + Sync + 'static,
@@ -160,8 +161,8 @@ mod tests {
             writes.put(vec![batch, 99], marked.to_vec());
             map.write(writes).expect("takes the batch");
         }
-        // a thread of fjall writes it, and then lets go of the rows in memory. Nobody may read it before the flip: what was read
-        // is kept
+        // Wait for fjall's background flush. The row must not be read before the flip, or it would
+        // be cached.
         let comes = |what: &dyn Fn() -> bool| (0..1_000_000).any(|_| what());
         assert!(comes(&|| flip_in_tables(dir.path(), marked)), "a table is written");
         assert!(comes(&|| scan(&*map).is_err()), "the table is read");
