@@ -1,4 +1,4 @@
-//! The code over the cells of a stripe: parity from data, and any cell from k others.
+//! Reed-Solomon coding of a stripe: computes parity from data, and any cell from k others.
 
 use ashlar_types::{Profile, Slot};
 use reed_solomon_erasure::galois_8::ReedSolomon;
@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-/// Who computes.
+/// The implementation that computes the code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Engine {
     /// The SIMD engine.
@@ -87,7 +87,8 @@ impl Codec {
         self.0.profile
     }
 
-    /// Whether the SIMD engine computes: it does not where it refuses the profile, or where nothing is computed.
+    /// Whether the SIMD engine is used. False if it does not support the profile, or the profile
+    /// needs no computation.
     pub fn is_simd(&self) -> bool {
         matches!(self.0.code, Code::Simd(_))
     }
@@ -127,7 +128,8 @@ impl Codec {
         )))
     }
 
-    /// Computes the cells `wanted` into `out` from those of `cells` that are there; a slot is an index into `cells`.
+    /// Reconstructs the `wanted` cells into `out` from the present `cells`, which are indexed by
+    /// slot.
     pub fn rebuild(
         &self,
         cells: &[Option<&[u8]>],
@@ -203,7 +205,7 @@ fn rebuild_simd(
             }
         }
     }
-    // the engine panics where nothing is asked of it
+    // The engine panics if there is nothing to reconstruct.
     if lost.is_empty() {
         return Ok(());
     }
@@ -233,7 +235,8 @@ fn plain(data: usize, parity: usize) -> Code {
     Code::Plain(Box::new(code))
 }
 
-/// The engine of this process: SIMD, if it computes on this CPU what reed-solomon-erasure computes. Checked once.
+/// SIMD if its results match reed-solomon-erasure on this CPU, and otherwise the plain engine.
+/// Checked once per process.
 pub fn chosen_engine() -> Engine {
     static CHOSEN: OnceLock<Engine> = OnceLock::new();
     *CHOSEN.get_or_init(|| if engines_agree() { Engine::Simd } else { Engine::Plain })

@@ -59,13 +59,14 @@ impl Geometry {
     /// The geometry of an extent of `length` bytes with cells of `cell_bytes`.
     ///
     /// # Panics
-    /// Where the cell size is 0 or over [`CELL_BYTES_MAX`]: of what a record says [`Geometry::of`] is asked.
+    /// If the cell size is 0 or above [`CELL_BYTES_MAX`]. Use [`Geometry::of`] for values from a
+    /// record.
     pub fn new(profile: Profile, cell_bytes: u32, length: u64) -> Self {
         assert!((1..=CELL_BYTES_MAX).contains(&cell_bytes), "a cell of {cell_bytes} bytes");
         Self { profile, cell_bytes: u64::from(cell_bytes), length }
     }
 
-    /// The geometry of an extent as its record names it; `None`: nobody has ever written one with such cells.
+    /// The geometry of a stored extent; `None` if its cell size is invalid.
     pub fn of(extent: &Extent) -> Option<Self> {
         let is_possible = (1..=CELL_BYTES_MAX).contains(&extent.cell_bytes);
         is_possible.then(|| Self::new(extent.profile, extent.cell_bytes, extent.length))
@@ -76,7 +77,8 @@ impl Geometry {
         Self::new(profile, CELL_BYTES_MAX, length)
     }
 
-    /// The geometry of the same extent when it ends after its first `stripes`: no cell of these lies elsewhere.
+    /// The geometry of this extent truncated to its first `stripes`, whose cells keep their
+    /// positions.
     #[must_use]
     pub fn ended_after(self, stripes: u64) -> Self {
         let length = self.length.min(stripes.saturating_mul(self.stripe_bytes()));
