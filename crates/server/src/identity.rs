@@ -1,14 +1,15 @@
-//! Who a node is: its file `identity.json`, its keys, the secrets of the cluster that it holds.
+//! A node's directory: its identity, its keys and the cluster secrets that it holds.
 //!
 //! ```text
 //! <dir>/lock               held while the node runs
-//! <dir>/identity.json      cluster, node, incarnation (raised durably by every boot, before anything is served, and by a
-//!                          running node about once a minute)
+//! <dir>/identity.json      cluster, node and incarnation (raised durably at every boot, before
+//!                          anything is served, and about once a minute while the node runs)
 //! <dir>/tls/ca.pem  node.pem  node.key  [ca.key: metadata nodes]
 //! <dir>/root.json          the root access key
 //! <dir>/disks.json         which disk was last in which directory
-//! <dir>/disks-reached      how far each disk had come: an older image of one is refused
-//! <dir>/cluster-map-0      where data lies by now (`crate::member::kept_map`); each data disk has one, too
+//! <dir>/disks-reached      each disk's write position, by which an older image of it is refused
+//! <dir>/cluster-map-0      a copy of the cluster map (`crate::member::kept_map`); each data disk
+//!                          has one too
 //! ```
 
 pub(crate) mod root_key;
@@ -33,11 +34,12 @@ use std::path::{Path, PathBuf};
 const FORMAT: u32 = 1;
 /// See [`NodeDir::disks_reached`].
 const DISKS_REACHED: &str = "disks-reached";
-/// By how much a running node raises its incarnation: an old image of it that is started again and again, each time as the
-/// next one, never comes so far. There is room for thirty million years of minutes.
+/// The step by which a running node raises its incarnation. A stale image gains only one per boot,
+/// so it cannot catch up by restarting. The counter lasts for thirty million years at one step per
+/// minute.
 const RAISED_BY: u64 = 1 << 20;
 
-/// Who a node is.
+/// The identity of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     format: u32,
@@ -74,9 +76,10 @@ impl Identity {
         Self { format: FORMAT, cluster, node: node.0, incarnation: 0 }
     }
 
-    /// A node whose directory is lost, and that goes on in another one: further than any of its lives can have come, so that
-    /// each of them is an old image from now on (R10). What a running node counts, by 2^20 behind its start and twice a minute at
-    /// most, grows more slowly than the milliseconds since 1970 do here. There is room until the year 2500.
+    /// The identity of a node that continues in a new directory after losing its own. Its
+    /// incarnation exceeds all that the node can have reached, so every earlier run becomes a stale
+    /// image (R10): this one grows by 2^20 per millisecond since 1970, and a running node's by 2^20
+    /// at most twice a minute. It fits into 64 bits until the year 2500.
     pub fn anew(cluster: ClusterId, node: NodeId, now_ms: u64) -> Self {
         let incarnation = now_ms.saturating_mul(RAISED_BY);
         Self { incarnation, ..Self::new(cluster, node) }
@@ -106,7 +109,7 @@ impl fmt::Debug for NodeDir {
 }
 
 impl NodeDir {
-    /// Makes it where it is not there, and locks it.
+    /// Creates the directory if necessary, and locks it.
     pub fn open(host: &Host, root: &Path) -> Result<Self> {
         let said = |what: &str| {
             format!(
@@ -162,7 +165,7 @@ impl NodeDir {
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// Who the node is; `None`: it is nobody yet.
+    /// The node's identity; `None` if it has none yet.
     pub fn identity(&self) -> Result<Option<Identity>> {
         let Some(text) = self.read_text("identity.json")? else { return Ok(None) };
         let path = self.path("identity.json");
@@ -178,20 +181,20 @@ impl NodeDir {
         Ok(Some(identity))
     }
 
-    /// Makes the node somebody. Durable when it returns.
+    /// Stores the identity durably.
     pub fn set_identity(&self, identity: &Identity) -> Result<()> {
         self.write_private("identity.json", &serde_json::to_string_pretty(identity)?)
     }
 
-    /// Raises the incarnation (R10, R12). Durable when it returns; nothing is served before.
+    /// Raises the incarnation durably (R10, R12). The node must serve nothing before this returns.
     pub fn boot(&self, mut identity: Identity) -> Result<Identity> {
         identity.incarnation += 1;
         self.set_identity(&identity)?;
         Ok(identity)
     }
 
-    /// Raises the incarnation of a running node, so that an image of before is known to be one (R10). Durable when it returns;
-    /// gives what it has come to. What runs keeps that of its boot.
+    /// Durably raises the incarnation of a running node, so that an earlier image of it can be
+    /// recognised (R10). Returns the new value. The running process keeps using that of its boot.
     pub fn raise(&self) -> Result<u64> {
         let mut identity = self
             .identity()?
@@ -209,7 +212,7 @@ impl NodeDir {
             .with_context(|| self.damaged("root.json"))
     }
 
-    /// Keeps the root access key.
+    /// Stores the root access key.
     pub fn set_root_key(&self, key: &RootKey) -> Result<()> {
         self.write_private("root.json", &serde_json::to_string(key)?)
     }
@@ -228,7 +231,7 @@ impl NodeDir {
         self.write_private("root.json", &serde_json::to_string(&file)?)
     }
 
-    /// The cluster's authority, where this node has its key.
+    /// The cluster's certificate authority, if this node has its key.
     pub fn authority(&self) -> Result<Option<Authority>> {
         let (Some(certificate), Some(key)) =
             (self.read_text("tls/ca.pem")?, self.read_text("tls/ca.key")?)
@@ -238,13 +241,13 @@ impl NodeDir {
         Ok(Some(Authority::load(certificate, KeyPem::new(key))?))
     }
 
-    /// Keeps the authority's key.
+    /// Stores the authority's key.
     pub fn set_authority(&self, authority: &Authority) -> Result<()> {
         self.write_private("tls/ca.pem", authority.certificate_pem())?;
         self.write_private("tls/ca.key", authority.key().reveal())
     }
 
-    /// What the node proves itself with.
+    /// The node's TLS credentials.
     pub fn credentials(&self) -> Result<Option<Credentials>> {
         let (Some(authority_pem), Some(certificate_pem), Some(key)) = (
             self.read_text("tls/ca.pem")?,
@@ -256,7 +259,7 @@ impl NodeDir {
         Ok(Some(Credentials { authority_pem, certificate_pem, key: KeyPem::new(key) }))
     }
 
-    /// Keeps what the node proves itself with.
+    /// Stores the node's TLS credentials.
     pub fn set_credentials(&self, credentials: &Credentials) -> Result<()> {
         self.write_private("tls/ca.pem", &credentials.authority_pem)?;
         self.write_private("tls/node.key", credentials.key.reveal())?;
@@ -276,29 +279,29 @@ impl NodeDir {
         if files.is_empty() { Ok(()) } else { self.write_private(PENDING_TLS, "") }
     }
 
-    /// What the member in `root` proves itself with, read beside its lock: for commands that speak to it.
+    /// The TLS settings of the member in `root`, for commands that call it. Does not take the lock.
     pub fn security_of(host: &Host, root: &Path, tls: bool) -> Result<Security> {
         Self::beside(host, root).security(tls)
     }
 
-    /// Where the member in `root` is dialled.
+    /// The internal address of the member in `root`.
     pub fn address_of(host: &Host, root: &Path) -> Result<Option<String>> {
         Self::beside(host, root).read_text("address")
     }
 
-    /// The directory of a node that may run, read beside its lock.
+    /// Opens the directory of a node that may be running, without taking the lock.
     pub fn beside(host: &Host, root: &Path) -> Self {
         let (root, disk) = (root.to_owned(), host.disk.clone());
         let (random, keys) = (host.random.clone(), SealingKeys::default());
         Self { root, disk, random, keys, adding: Mutex::default(), _lock: Box::new(()) }
     }
 
-    /// Keeps where the node is dialled.
+    /// Stores the node's internal address.
     pub fn set_address(&self, address: &str) -> Result<()> {
         self.write_private("address", address)
     }
 
-    /// Where each member was last, as the cluster map said.
+    /// The members' addresses in the last known cluster map.
     pub fn members(&self) -> Result<BTreeMap<NodeId, String>> {
         let Some(text) = self.read_text("members.json")? else { return Ok(BTreeMap::new()) };
         let members: BTreeMap<u64, String> =
@@ -306,14 +309,14 @@ impl NodeDir {
         Ok(members.into_iter().map(|(id, address)| (NodeId(id), address)).collect())
     }
 
-    /// Keeps where the members are.
+    /// Stores the members' addresses.
     pub fn set_members(&self, members: &BTreeMap<NodeId, String>) -> Result<()> {
         let members: BTreeMap<u64, &String> =
             members.iter().map(|(id, address)| (id.0, address)).collect();
         self.write_private("members.json", &serde_json::to_string(&members)?)
     }
 
-    /// The members that were named when this node joined.
+    /// The member addresses that this node was given when it joined.
     pub fn seeds(&self) -> Result<Vec<String>> {
         let text = self.read_text("seeds.json")?;
         Ok(text
@@ -323,7 +326,7 @@ impl NodeDir {
             .unwrap_or_default())
     }
 
-    /// Keeps the members that are known.
+    /// Stores the seed addresses.
     pub fn set_seeds(&self, seeds: &[String]) -> Result<()> {
         self.write_private("seeds.json", &serde_json::to_string(seeds)?)
     }
@@ -337,14 +340,15 @@ impl NodeDir {
         parsed.collect::<Result<_>>().with_context(|| self.damaged("disks.json"))
     }
 
-    /// Keeps which disks are where.
+    /// Stores which disk is in which directory.
     pub fn set_known_disks(&self, known: &BTreeMap<PathBuf, DiskId>) -> Result<()> {
         let known: BTreeMap<&PathBuf, String> =
             known.iter().map(|(dir, disk)| (dir, disk.to_string())).collect();
         self.write_private("disks.json", &serde_json::to_string(&known)?)
     }
 
-    /// How far disks had come. What is damaged says nothing: a wrong number would keep a good disk out.
+    /// The last recorded write position of each disk. A damaged file is ignored, because a wrong
+    /// position would lock out a good disk.
     pub fn disks_reached(&self) -> BTreeMap<DiskId, Reached> {
         let reached = match self.read_text(DISKS_REACHED) {
             Ok(None) => Some(BTreeMap::new()),
@@ -360,19 +364,19 @@ impl NodeDir {
         })
     }
 
-    /// Keeps how far they have come.
+    /// Stores the write positions of the disks.
     pub fn set_disks_reached(&self, reached: &BTreeMap<DiskId, Reached>) -> Result<()> {
         self.write_private(DISKS_REACHED, &text_of(reached))
     }
 
-    /// Directories that have become disks while the node ran, beside those that its configuration names.
+    /// The data directories that were added online, in addition to the configured ones.
     pub fn added_disks(&self) -> Result<BTreeSet<PathBuf>> {
         let text = self.read_text("added-disks.json")?;
         let added = text.map(|text| serde_json::from_str(&text)).transpose();
         Ok(added.with_context(|| self.damaged("added-disks.json"))?.unwrap_or_default())
     }
 
-    /// From now on a directory is one of those, or is none of them.
+    /// Adds a directory to [`Self::added_disks`], or removes it.
     pub fn set_added_disk(&self, directory: &Path, is_disk: bool) -> Result<()> {
         let _one = self.adding.lock();
         let mut added = self.added_disks()?;
@@ -386,7 +390,7 @@ impl NodeDir {
         Ok(())
     }
 
-    /// The founding list of a node that founded a cluster by itself.
+    /// The list of initial members (`founding`) of a node that bootstrapped a cluster alone.
     pub fn founding(&self) -> Result<Option<Founding>> {
         let text = self.read_text("founding.toml")?;
         text.map(|text| toml::from_str(&text))
@@ -394,7 +398,7 @@ impl NodeDir {
             .with_context(|| self.damaged("founding.toml"))
     }
 
-    /// Keeps the founding list.
+    /// Stores the list of initial members.
     pub fn set_founding(&self, founding: &Founding) -> Result<()> {
         self.write_private("founding.toml", &toml::to_string(founding)?)
     }
@@ -425,7 +429,8 @@ pub(crate) fn pending_tls(text: &str) -> Result<BTreeMap<String, String>> {
     serde_json::from_str(text).ok().with_context(|| format!("{PENDING_TLS} is damaged"))
 }
 
-/// A line with the CRC-32C of the others; then a line a disk: its id, the sequence of its superblock, its newest record.
+/// The first line is the CRC-32C of the others. Each further line has a disk's id, superblock
+/// sequence and newest record.
 fn text_of(reached: &BTreeMap<DiskId, Reached>) -> String {
     let line = |(disk, reached): (&DiskId, &Reached)| {
         let Reached { superblock, record } = reached;
@@ -435,7 +440,7 @@ fn text_of(reached: &BTreeMap<DiskId, Reached>) -> String {
     format!("{:08x}\n{lines}", crc32c::crc32c(lines.as_bytes()))
 }
 
-/// `None`: it is damaged.
+/// `None` if the text is damaged.
 fn reached_in(text: &str) -> Option<BTreeMap<DiskId, Reached>> {
     let (crc, lines) = text.split_once('\n')?;
     if u32::from_str_radix(crc, 16) != Ok(crc32c::crc32c(lines.as_bytes())) {
@@ -490,10 +495,10 @@ mod tests {
     fn r10_who_goes_on_without_its_directory_is_past_all_its_lives() {
         let anew = |now_ms| Identity::anew(ClusterId(7), NodeId(3), now_ms).incarnation;
         let (day_ms, now_ms) = (24 * 3600 * 1000, 1_800_000_000_000);
-        // it has run since 1970, and was raised twice a minute
+        // The node has run since 1970, with two raises a minute.
         let ran = now_ms / 30_000 * RAISED_BY;
         assert!(ran < anew(now_ms));
-        // its directory is lost once more, a day later
+        // Its directory is lost again a day later.
         let ran_on = anew(now_ms) + 1 + day_ms / 30_000 * RAISED_BY;
         assert!(ran_on < anew(now_ms + day_ms));
         assert!(anew(now_ms) < u64::MAX / 8, "it can go on");
@@ -512,7 +517,7 @@ mod tests {
         ]);
         dir.set_disks_reached(&reached).expect("writes");
         assert_eq!(dir.disks_reached(), reached);
-        // as the first release has written it
+        // As written by the first release.
         let text = "c8280fe5\n00000000000000000000000000000007 12 3298534883333\n\
                     000000000000000000000000000000ff 1 2\n";
         assert_eq!(text_of(&reached), text);

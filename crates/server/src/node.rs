@@ -1,7 +1,7 @@
-//! A node, from configuration to running and back, in one column: what is started above is stopped below in the
-//! opposite order.
+//! Starts and stops a node. Components stop in the reverse order of their start.
 //!
-//! The binary, the demo and the tests call [`RunningNode::start`]; nothing here knows which of them it was.
+//! The binary, the demo and the tests all call [`RunningNode::start`], and nothing here
+//! distinguishes them.
 
 mod access;
 mod admin_port;
@@ -54,11 +54,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::Storage;
 
-/// So often a node that is not ready says why. One that the others refuse is ended then: they may take its next start.
+/// How often an unready node logs the reasons. A node that its peers refuse exits after this long,
+/// because they may accept its next boot.
 const READY_PATIENCE: Duration = Duration::from_secs(120);
 const READY_POLL: Duration = Duration::from_millis(10);
 
-/// A node that runs.
+/// A running node.
 pub struct RunningNode {
     host: Host,
     config: NodeConfig,
@@ -169,7 +170,8 @@ impl RunningNode {
         }
     }
 
-    /// Waits until a first PUT would succeed, however long others take to start. Fails where this node must be ended.
+    /// Waits until a first PUT would succeed, however long other nodes take to start. Fails if this
+    /// node must exit.
     pub async fn ready(&self) -> Result<()> {
         let must_end = |waited: Duration| {
             let is_refused = waited > READY_PATIENCE && self.herald.is_outdated();
@@ -178,7 +180,7 @@ impl RunningNode {
         until_ready(&*self.host.clock, &self.readiness, must_end).await
     }
 
-    /// Why a first PUT would not succeed now, as far as this node knows; empty: it would.
+    /// The known reasons why a first PUT would fail now; empty if the node is ready.
     pub fn not_ready(&self) -> Vec<String> {
         match self.readiness.is_ready() {
             true => Vec::new(),
@@ -196,14 +198,14 @@ impl RunningNode {
         self.readiness.serves()
     }
 
-    /// Why this node must be ended and started anew; `None`: it need not.
+    /// Why this node must be restarted, if it must.
     pub fn failure(&self) -> Option<String> {
         self.copies.as_deref().and_then(Copies::failure).or_else(|| self.meta.as_ref()?.failure())
     }
 
-    /// Waits until this node must be ended and started anew; says why: its metadata log has failed, and takes nothing
-    /// more, or cannot give what it has, until recovery has looked at what is on the disk; its map is broken, and is rebuilt by
-    /// the next start; or its release is too old.
+    /// Waits until this node must be restarted, and returns the reason: its metadata log has failed
+    /// and needs recovery, its key-value store is corrupt and must be rebuilt, or its release is
+    /// too old.
     pub async fn until_failed(&self) -> String {
         match &self.meta {
             Some(meta) => meta.until_failed().await,
@@ -256,7 +258,7 @@ impl RunningNode {
         summary::storage(&self.client, &replicas, copies, self.config.data.reserve_bytes)
     }
 
-    /// The root key, where this start has made it.
+    /// The root key, if this start created it.
     pub fn new_root_key(&self) -> Option<&RootKey> {
         self.new_root_key.as_ref()
     }
@@ -272,7 +274,7 @@ impl RunningNode {
         Ok(true)
     }
 
-    /// One line for people.
+    /// A one-line description for operators.
     pub fn describe(&self) -> String {
         let mut parts = vec![format!("{} in {}", self.identity.node(), self.config.zone)];
         if self.config.has(Role::Gateway) {
@@ -289,7 +291,7 @@ impl RunningNode {
         self.identity.node()
     }
 
-    /// The client that this node's own duties use.
+    /// The client that this node's background workers use.
     pub fn client(&self) -> &Client {
         &self.client
     }
@@ -299,32 +301,33 @@ impl RunningNode {
         &self.auth
     }
 
-    /// What its gateway does for a request that has been authenticated, where it is one.
+    /// The gateway's handler of authenticated requests, if the node is a gateway.
     pub fn backend(&self) -> Option<&Arc<dyn Backend>> {
         self.backend.as_ref()
     }
 
-    /// Speaks for this start of it to those who know how far it has come.
+    /// The incarnation announcer, which reports this node's incarnation to its peers.
     pub fn herald(&self) -> &Herald {
         &self.herald
     }
 
-    /// Its metadata role, where it has one.
+    /// The metadata role, if the node has it.
     pub fn meta(&self) -> Option<&Arc<MetaNode>> {
         self.meta.as_ref()
     }
 
-    /// What compares all that is named with all that is there.
+    /// The auditor, which checks for missing and orphaned shards.
     pub fn auditor(&self) -> &Arc<Auditor> {
         &self.auditor
     }
 
-    /// Its data role, where it has one.
+    /// The data role, if the node has it.
     pub fn data(&self) -> Option<&Arc<DataNode>> {
         self.data.as_ref()
     }
 
-    /// Stops: leaders are handed over while the ports still answer, then the ports close, then all is flushed.
+    /// Stops the node: transfers leadership while the ports still answer, closes the ports, and
+    /// flushes.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.keep_alive.end(&*self.host.clock).await;
@@ -354,8 +357,8 @@ impl RunningNode {
     }
 }
 
-/// Nobody is ended because he waits for others: after a power cut of all, nodes that had started would be gone again when the slower
-/// ones have. `must_end`: why a node that has waited for so long must be ended.
+/// Waits without a timeout: after a cluster-wide power loss, fast nodes would otherwise exit before
+/// the slow ones are up. `must_end` returns a reason to exit, given the time waited so far.
 async fn until_ready(
     clock: &dyn Clock,
     readiness: &Readiness,
@@ -383,7 +386,7 @@ mod tests {
     use super::*;
     use ashlar_host::RealClock;
 
-    /// L1: whoever had started first was gone again when the others had, and where a range was lost for good, no node stayed.
+    /// L1: a node must keep waiting for slower nodes, and stay up even if a range is lost for good.
     #[tokio::test(start_paused = true)]
     async fn l1_a_node_is_not_ended_because_others_take_long_to_start() {
         let (clock, readiness) = (RealClock::default(), Readiness::default());

@@ -1,7 +1,8 @@
-//! What operators ask of a member, and how a command reaches one.
+//! Operator requests, and how a command reaches a member.
 //!
-//! Any member answers for the whole cluster: it asks the root and the other nodes. Who may ask proves it by the
-//! certificate of a member, which only those can read who may read that member's directory.
+//! Any member answers for the whole cluster, by querying the root and the other nodes. A caller on
+//! the internal port authenticates with a member's certificate, so it needs read access to that
+//! member's directory.
 
 mod client;
 pub mod detach;

@@ -1,4 +1,4 @@
-//! The window, snapshots and schedule of a bucket's history.
+//! The window, bucket snapshots and schedule of a bucket's history.
 
 pub(super) mod access;
 mod diff;

@@ -1,4 +1,4 @@
-//! Shows the state of inventories, and requests reports.
+//! Shows the state of S3 inventories, and requests reports.
 
 use crate::api::bucket_access::authorized_bucket;
 use crate::api::services::{Routes, Services, failed};

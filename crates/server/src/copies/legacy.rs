@@ -1,4 +1,5 @@
-//! Reads the markers of the file mirror that earlier releases kept. They are removed once the node has a record.
+//! Reads the markers of the second metadata copy (`mirror`) that earlier releases kept. They are
+//! removed once the node has a record.
 
 use crate::identity::Identity;
 use ashlar_host::Disk;

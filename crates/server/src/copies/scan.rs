@@ -238,7 +238,7 @@ impl Scan {
         &self.found[0]
     }
 
-    /// The newest node record, unless an older release has run its mirror since.
+    /// The newest node record, unless an older release has maintained its own second copy since.
     pub(super) fn state(&self) -> Option<&State> {
         let state = self.found.iter().filter_map(Found::state).max_by_key(|state| state.version)?;
         let mirrored = self.newest_marker().map(|marker| marker.start.incarnation);

@@ -17,7 +17,7 @@ use ashlar_host::Host;
 use std::sync::Arc;
 
 pub(super) enum Opened {
-    /// With the mirror of an earlier release, if that is identical to the primary.
+    /// With the second copy that an earlier release kept, if that is identical to the primary.
     Ready(Arc<CopySet>, Vec<Arc<Location>>),
     LogLost(Files),
 }

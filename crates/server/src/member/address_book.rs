@@ -5,10 +5,10 @@ use ashlar_types::{ClusterMap, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Where nodes are dialled: what the founding list said, then what the cluster map says.
+/// The address of each node: from the list of initial members at first, then from the cluster map.
 pub(crate) type AddressBook = Arc<ArcSwap<BTreeMap<NodeId, String>>>;
 
-/// What the address book becomes when the map is known.
+/// The addresses in a cluster map.
 pub(crate) fn addresses_of(map: &ClusterMap) -> BTreeMap<NodeId, String> {
     map.nodes.values().map(|node| (node.id, node.address.clone())).collect()
 }

@@ -1,7 +1,8 @@
-//! A directory of this node becomes a disk while the node runs (`docs/adr/0028`).
+//! Adds a directory as a disk while the node runs (`docs/adr/0028`).
 //!
-//! Whatever step a crash cuts off, the next start or the same request goes on from there: first the directory is kept in
-//! the node's list, so that a start opens it; then it is formatted and served; then the root is told, by this or by a boot.
+//! The steps are ordered so that the next start, or a repeated request, can resume after a crash.
+//! The directory is added to the node's list, so that a start opens it. It is then formatted and
+//! served, and finally registered with the root, by this request or by a boot.
 
 use crate::config::layout::{Located, absolute, check_not_nested};
 use crate::identity::NodeDir;
@@ -21,8 +22,9 @@ use tonic::{Code, Status};
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 const REGISTRATION_POLL: Duration = Duration::from_millis(250);
 
-/// Whether the cluster has a disk of this node already, of an earlier start: it took longer to open than the boot could wait,
-/// and the next one tells of it. As a new disk it would be refused, and look like a copy of itself.
+/// Whether the cluster has this disk from an earlier boot of the node. That happens if the disk
+/// opened too slowly for this boot; the next one reports it. Registering it as new would be
+/// refused, as if it were a clone.
 fn is_member(map: &ClusterMap, disk: &Disk) -> bool {
     let known = map.disks.get(&disk.id).filter(|known| known.state.is_read());
     known.is_some_and(|known| known.node == disk.node && known.incarnation < disk.incarnation)
@@ -71,7 +73,7 @@ impl Target {
     }
 }
 
-/// Takes disks into this node.
+/// Adds disks to this node.
 pub(crate) struct DiskIntake {
     pub(crate) host: Host,
     pub(crate) client: Client,
@@ -79,20 +81,21 @@ pub(crate) struct DiskIntake {
     pub(crate) dir: Arc<NodeDir>,
     pub(crate) node: NodeId,
     pub(crate) incarnation: u64,
-    /// One at a time.
+    /// Serialises the requests.
     pub(crate) turn: Mutex<()>,
 }
 
 impl DiskIntake {
-    /// How large the disk would be. Every refusal of it is one of [`DiskIntake::take_in`] too, and nothing is changed.
+    /// The size that the disk would have. Changes nothing. [`DiskIntake::take_in`] refuses whatever
+    /// this refuses.
     pub(crate) async fn offered(&self, directory: &Path) -> Result<DiskUsage, Status> {
         let (data, _) = self.ready(directory).await?;
         let target = self.target(data, directory).await?;
         data.offered(&target.existing).await.map_err(refused)
     }
 
-    /// Makes it a disk of this node. Asked again it goes on, or gives the disk that there is. Whatever is no refusal may
-    /// have been done (C7).
+    /// Makes the directory a disk of this node. A repeated request resumes, or returns the existing
+    /// disk. After an error other than a refusal, the disk may have been added (C7).
     pub(crate) async fn take_in(
         &self,
         directory: &Path,
@@ -185,7 +188,7 @@ impl DiskIntake {
         self.host.tasks.run_blocking(find).await.map_err(refused)
     }
 
-    /// Whether the next start is to open the directory, too.
+    /// Sets whether the next start opens the directory.
     async fn list(&self, directory: &Path, is_disk: bool) -> Result<(), Status> {
         // The node directory may be on the hung disk that is being replaced.
         let (dir, directory) = (self.dir.clone(), absolute(directory));
@@ -194,7 +197,7 @@ impl DiskIntake {
         kept.map_err(|error| Status::failed_precondition(format!("{error:#}")))
     }
 
-    /// Whether a disk may come now; gives the map by which that was judged.
+    /// Checks that a disk can be added now, and returns the map that the check used.
     async fn ready(&self, directory: &Path) -> Result<(&Arc<DataNode>, ClusterMap), Status> {
         let refused = |why: String| Err(Status::failed_precondition(why));
         let Some(data) = &self.data else {
@@ -211,7 +214,7 @@ impl DiskIntake {
         let unavailable = |failure: Failure| Status::failed_precondition(failure.to_string());
         let mut map = self.client.map_now().await.map_err(unavailable)?;
         let deadline = self.host.clock.now() + REGISTRATION_TIMEOUT;
-        // else the boot that is on its way would tell of the disk again, and look like a copy's
+        // Otherwise the boot in flight would report the disk again, and look like a clone's.
         while map.nodes.get(&self.node).is_none_or(|node| node.incarnation != self.incarnation) {
             if self.host.clock.now() >= deadline {
                 return refused(format!("{} is still starting: retry when it is ready", self.node));

@@ -1,6 +1,6 @@
-//! What a node says of its disks: which are out or suspect, under `/health/ready`; and it keeps which disk was in which
-//! directory, so that a disk that is not mounted at the next start is missed instead of being made anew in its mount point;
-//! and how far each disk has come, so that an older image of it is refused then (R10).
+//! Reports failed and suspect disks under `/health/ready`, and records two facts for the next
+//! start. The directory of each disk keeps an unmounted disk's mount point from being formatted as
+//! a new disk. The write position of each disk lets the node refuse an older image of it (R10).
 
 use crate::config::layout::absolute;
 use crate::member::duties::Duties;
@@ -12,13 +12,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A disk that is written to has its superblock written so often.
+/// How often the superblock of a disk that is being written to is updated.
 const ADVANCE_EVERY: Duration = Duration::from_secs(60);
-/// Why a disk is out that is no part of the cluster any more.
+/// The reason reported for a disk that was removed from the cluster.
 const STRUCK_OFF: &str = "the disk was removed from the cluster: detach it, and delete its directory from the configuration";
 
 impl Duties {
-    /// Looks at the disks, and tells of each change.
+    /// Watches the disks, and reports each change.
     pub(crate) async fn tell_of_disks(self) {
         let Some(data) = self.data.clone() else { return };
         let mut reports = data.follow_disks();
@@ -34,7 +34,7 @@ impl Duties {
         futures::future::join(data.watch_disks(), telling).await;
     }
 
-    /// Closes each disk that was struck off, so that it can be pulled out, and opens it no more by itself.
+    /// Closes each removed disk so that it can be detached. It is not reopened automatically.
     pub(crate) async fn let_go_of_disks(self) {
         let Some(data) = self.data.clone() else { return };
         let mut released = BTreeSet::new();
@@ -55,7 +55,7 @@ impl Duties {
         }
     }
 
-    /// Keeps how far the disks have come.
+    /// Records the write position of each disk.
     pub(crate) async fn keep_disks_reached(self) {
         let Some(data) = self.data.clone() else { return };
         let mut reached = DisksReached::new(self.dir.disks_reached());
@@ -87,7 +87,7 @@ impl Duties {
     }
 }
 
-/// What is wrong with the disks, in one line; `None`: nothing.
+/// The disks' problems in one line, if there are any.
 fn remark(reports: &[DiskReport]) -> Option<String> {
     let bad = |report: &DiskReport| {
         let (dir, condition) = (report.dir.display(), &report.condition);

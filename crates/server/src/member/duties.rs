@@ -1,7 +1,8 @@
-//! What a node does for the cluster besides serving: it follows the map, registers its boot and its disks, places new
-//! disks into groups, and says when it is ready.
+//! A node's membership tasks: following the cluster map, registering its boot and disks, placing
+//! new disks into groups, and reporting readiness.
 //!
-//! Every duty is idempotent and goes through the log: it may run on several nodes at once, late, or twice.
+//! Every change is idempotent and goes through the log, so a task may run on several nodes at once,
+//! late, or twice.
 
 use crate::identity::{Identity, NodeDir};
 use crate::member::address_book::{AddressBook, addresses_of};
@@ -32,11 +33,12 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A short readiness check that takes longer is followed by a full one.
 const SHORT_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
-/// So long a start waits, once the root answers, to be heard by one of those who know how far the node had come. They are
-/// hardly ever all away then; and if they are, nobody is left who could tell an old image.
+/// How long a starting node waits, once the root responds, for a peer to confirm its incarnation.
+/// The peers that know it are rarely all offline, and if they are, no node can detect a stale image
+/// anyway.
 const HEARD_PATIENCE: Duration = Duration::from_secs(10);
 
-/// The duties of one node.
+/// The state that a node's membership tasks share.
 #[derive(Clone)]
 pub(crate) struct Duties {
     pub(crate) host: Host,
@@ -56,7 +58,7 @@ pub(crate) struct Duties {
 }
 
 impl Duties {
-    /// Hands each new map to those who need it.
+    /// Passes each new cluster map to the components that need it.
     pub(crate) async fn follow_map(self) {
         self.readiness.set("cluster", false, "waiting for the cluster map from the metadata nodes");
         let mut seen = Epoch(0);
@@ -76,7 +78,8 @@ impl Duties {
             if let Some(data) = &self.data {
                 data.set_map(map.clone());
             }
-            // nobody waits for what it reads any more, and it gets no other session to write under
+            // Garbage collection no longer waits for a removed node's reads, and the node gets no
+            // new session for writes.
             self.readiness.set(
                 "member",
                 map.nodes.contains_key(&self.node),
@@ -101,7 +104,8 @@ impl Duties {
         }
     }
 
-    /// Before they are used: after a power cut of all they must find each other without the map.
+    /// Stores the addresses before they are used: after a cluster-wide power loss, nodes must find
+    /// each other without the map.
     async fn keep_members(&self, members: BTreeMap<NodeId, String>) {
         if **self.book.load() == members {
             return;
@@ -134,8 +138,8 @@ impl Duties {
         }
     }
 
-    /// Says to the root that this node has booted, and which disks it has, until the root has heard it; then checks
-    /// from time to time that a command would be taken.
+    /// Registers this boot and its disks with the root, retrying until that succeeds. Then checks
+    /// periodically that the ranges are available.
     pub(crate) async fn register(self, identity: Identity, address: String) {
         self.readiness.set(
             "registered",
@@ -145,7 +149,8 @@ impl Duties {
         if !self.may_register().await {
             return;
         }
-        // sent again as the same command while its outcome is not known: told twice, it would look like a clone's
+        // While the outcome is unknown, the same command is resent. A second command would look
+        // like a clone's boot.
         let mut told: Option<RootCommand> = None;
         let mut unanswered: Option<RootCommand> = None;
         let Some(map) = map_of_root(&self.host, &self.client).await else { return };
@@ -156,7 +161,7 @@ impl Duties {
                 Err(Failure::Root(RootRefusal::StaleDisk(_))) if bug!("refused-disk-is-served") => {
                     break;
                 }
-                // an old image, or a clone: the node's other disks are as good as before
+                // The disk is a stale image or a clone. The node's other disks are unaffected.
                 Err(Failure::Root(refusal @ RootRefusal::StaleDisk(disk))) if self.has(disk) => {
                     self.put_out(disk, &refusal.to_string()).await;
                 }
@@ -190,13 +195,13 @@ impl Duties {
         self.watch_ranges().await;
     }
 
-    /// Whether this node may take its place at the root, which knows only its last start. How far it has come since, the
-    /// voters of the root know, and those that share ranges with it: an old image hears from them what it is, before it ends
-    /// the sessions of the node and draws its traffic (R10).
+    /// Whether this node may register. The root's state has only its last boot, but the root's
+    /// voters and the nodes that share ranges with it know its latest incarnation. They must reject
+    /// a stale image before it ends the real node's sessions and takes its traffic (R10).
     async fn may_register(&self) -> bool {
         let mut unheard = Unheard::default();
         loop {
-            // while the root does not answer, it would not hear of this start either
+            // While the root does not respond, the node could not register anyway.
             let root = root_voters(&self.client).await;
             if let Some(root) = &root
                 && self.herald.is_heard(root).await
@@ -215,8 +220,9 @@ impl Duties {
         }
     }
 
-    /// A node that is refused serves no metadata, and is not ready for anything else. If it is an old image, or a copy, its disks
-    /// may be as old, and its directory cannot tell: they are out, so that what they lack counts as unknown, and not as lost (D4).
+    /// Makes a node that its peers refuse unready. If it is a stale image or a clone, its disks may
+    /// be stale too, which its directory cannot reveal. They are taken out of service, so that
+    /// shards they lack count as unknown and not as lost (D4).
     pub(crate) async fn leave_when_outdated(self) {
         let why = self.herald.until_outdated().await;
         self.readiness.set("node", false, &why);
@@ -334,18 +340,19 @@ impl Duties {
         Box::pin(self.client.query(&at, RangeQuery::Usage { bucket: at.bucket })).await.is_ok()
     }
 
-    /// Puts disks that no group names into new groups, where this node leads the root. The difference is judged by the root, so a
-    /// second proposer does no harm; but not all may propose. Nodes can have different profiles in their configurations, mostly
-    /// while that is being changed: each would close the groups of the others and add its own, without an end (L1).
+    /// Places disks that are in no group into new groups, if this node leads the root. The root
+    /// validates the change, so a second proposer is harmless. But if all nodes proposed, those
+    /// configured with different profiles would replace each other's groups forever (L1).
     pub(crate) async fn place(self, leading: Leading) {
-        // the map alone decides, and to compute it at every look was a tenth of what an idle node does
+        // The plan depends only on the map. Recomputing it at every check would take a tenth of an
+        // idle node's work.
         let (mut idle_at, mut pause) = (None, PLACE_EVERY);
         let mut probed = BTreeMap::new();
         while self.waits(pause).await {
             let map = self.client.map();
             if idle_at == Some(map.epoch) {
                 if map.groups.is_empty() {
-                    // a founder may have booted just now
+                    // An initial member may have just booted.
                     self.client.want_map();
                 } else {
                     self.client.map_changed(map.epoch).await;
@@ -353,7 +360,7 @@ impl Duties {
                 continue;
             }
             let leads = leading.root();
-            // a new cluster serves nobody before it has groups
+            // A new cluster cannot serve requests until it has groups.
             pause = if leads || map.groups.is_empty() { PLACE_EVERY } else { CHECK_EVERY };
             if !leads {
                 continue;
@@ -378,7 +385,7 @@ impl Duties {
         }
     }
 
-    /// What this node's operator asks of placement.
+    /// The placement settings from this node's configuration.
     pub(crate) fn settings(&self) -> Settings {
         Settings { wide: self.profile, ..Settings::default() }
     }
@@ -396,13 +403,15 @@ impl Duties {
         let best = || planner.better_profile().filter(|_| self.best_profile);
         let settings = Settings { wide: self.profile.or_else(best), ..self.settings() };
         let diff = planner.extend(&settings)?;
-        // groups that were only appended would give new disks nothing of what is there: first it moves. Where that waits for disks
-        // that may never come back, the leader of the root does not (`Mover`)
+        // Appended groups would give new disks none of the existing data, so pending moves come
+        // first. If those wait for disks that may never return, the root leader's `Mover` goes
+        // ahead instead.
         let only_appends = diff.wide.is_none() && diff.closed.is_empty();
         (!only_appends || !planner.are_moves_left()).then_some(diff)
     }
 
-    /// The first placement waits for all founders: a table over half of the disks would have to be moved at once.
+    /// The first placement waits for all initial members, because a table over half of the disks
+    /// would need rebalancing at once.
     fn founders_have_booted(&self, map: &ClusterMap) -> bool {
         let booted = |id: &NodeId| {
             // An initial member that was wiped before its first start is replaced and removed.
@@ -414,7 +423,7 @@ impl Duties {
         map.epoch > Epoch(0) && (!map.groups.is_empty() || self.founders.iter().all(booted))
     }
 
-    /// `false`: the node stops.
+    /// Sleeps. Returns `false` if the node is stopping.
     pub(crate) async fn waits(&self, span: Duration) -> bool {
         next_round(&self.host, span).await
     }
@@ -428,12 +437,13 @@ pub(crate) fn without_failed_disks(client: &Client, map: &ClusterMap) -> Cluster
     map
 }
 
-/// Since when the root has answered a start that nobody has heard.
+/// Since when the root has been responding while no peer has confirmed this node's incarnation.
 #[derive(Debug, Default)]
 struct Unheard(Option<Monotonic>);
 
 impl Unheard {
-    /// Whether patience has ended. It begins anew behind a silence of the root: what kept that away kept the others away, too.
+    /// Whether the timeout has passed. It restarts whenever the root does not respond, because the
+    /// same fault may have cut off the peers.
     fn for_too_long(&mut self, root_answers: bool, now: Monotonic) -> bool {
         if !root_answers {
             self.0 = None;
@@ -443,7 +453,8 @@ impl Unheard {
     }
 }
 
-/// The cluster map as the root has it: what this node has of it may not have come yet. `None`: the node stops.
+/// Fetches the cluster map from the root, because the local copy may not have arrived yet. `None`
+/// if the node is stopping.
 async fn map_of_root(host: &Host, client: &Client) -> Option<ClusterMap> {
     loop {
         if let Ok(map) = client.map_now().await {
@@ -457,13 +468,14 @@ async fn map_of_root(host: &Host, client: &Client) -> Option<ClusterMap> {
     }
 }
 
-/// Whether the map has a start of a node, or a later one. Before the root was told of this one, it is that of another copy (R10).
+/// Whether the map has this incarnation of the node or a later one. Before this boot is registered,
+/// that means another copy of the node has booted (R10).
 fn knows_start(map: &ClusterMap, node: NodeId, incarnation: u64) -> bool {
     map.nodes.get(&node).is_some_and(|known| known.incarnation >= incarnation)
 }
 
-/// Whether the map has a start as a command told of it. That was refused then because it had been taken before: the root forgets its
-/// answers in time, and for as long none may have come through.
+/// Whether the map matches a boot command. If so, a refusal means that an earlier attempt
+/// succeeded, and that the root forgot its result before any response arrived.
 fn is_told(map: &ClusterMap, boot: &RootCommand) -> bool {
     let RootOp::Boot { node, incarnation, address, disks } = &boot.op else { return false };
     let known = map.nodes.get(node);
@@ -475,8 +487,8 @@ fn is_told(map: &ClusterMap, boot: &RootCommand) -> bool {
         && disks.iter().all(is_known)
 }
 
-/// Whether the root knows a later start of the node that it refuses: this one's disks may be as old. Where it knows one of the
-/// same number that may be this very start, told so long ago that the root has forgotten its answer.
+/// Whether the root knows a later incarnation of the node, so that this node's disks may be stale.
+/// An equal one may be this same boot, whose result the root has forgotten.
 fn is_of_earlier_start(refusal: &RootRefusal) -> bool {
     matches!(refusal, RootRefusal::StaleIncarnation { found, known, .. } if found < known)
 }
@@ -500,7 +512,7 @@ mod tests {
         assert!(gives_up(true, 61));
     }
 
-    /// L1: until it was started again it was refused as a copy of itself, and took in no slot.
+    /// L1: a node must not be refused as a clone of itself.
     #[test]
     fn l1_a_start_that_the_root_has_taken_and_forgotten_is_known_by_the_map() {
         let map = two_disk_nodes(&["a", "b"]);
@@ -515,11 +527,12 @@ mod tests {
         let mut older = disks();
         older[0].incarnation = 0;
         assert!(!is_told(&map, &boot(1, "", older)), "a copy of its disk");
-        // the same from a copy of the machine: the root has known it before
+        // The same boot from a clone, whose incarnation the root already knew.
         assert!(knows_start(&map, NodeId(1), 1) && !knows_start(&map, NodeId(1), 2));
     }
 
-    /// A copy was let in where its start was judged before the map had come, and its first word to the root was not answered.
+    /// A clone must be refused even if it has no map yet and its first request to the root is
+    /// unanswered.
     #[tokio::test(start_paused = true)]
     async fn r10_whether_a_start_is_that_of_a_copy_is_judged_by_a_map_that_has_come() {
         let host = Host::real().with_network(Arc::new(MemoryNetwork::new(1 << 16)));

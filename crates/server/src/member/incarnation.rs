@@ -1,15 +1,18 @@
-//! A running node raises its incarnation about once a minute, and tells others (R10): the voters of the root, and those that
-//! share ranges with it.
+//! A running node raises its incarnation about once a minute, and announces it to the root's voters
+//! and the nodes that share ranges with it (R10).
 //!
-//! An image of it, such as a snapshot of its machine, lacks what the node has acknowledged since. It would start as the next
-//! incarnation, as the node itself does; but the others know by then that the node had come further. It is durable here before
-//! anybody is told, so that the node itself always starts past it.
+//! A stale image of the node, such as a copy of its virtual machine, lacks writes that the node has
+//! acknowledged. It would boot with the next incarnation, but the peers already know a higher one
+//! and refuse it. A raise is durable before it is announced, so the real node always boots above
+//! the announced value.
 //!
-//! Only who is heard raises it: a node that is refused, or reaches nobody, may itself be the image, and must not catch up.
+//! A node raises its incarnation only if a peer accepts the current one. A node that is refused or
+//! isolated may itself be the stale image, and must not catch up.
 //!
-//! Until the first raise an image that is refused has only to start once more than the node has, to be believed. So that comes as
-//! soon as all who remember have heard of the start. Where one of them is away it comes when it would anyway: he may be the one
-//! that knows this node for the image, and is mostly back by then.
+//! Until the first raise, a refused image need only boot once more than the real node to be
+//! accepted. The first raise therefore happens as soon as all those peers have accepted this boot.
+//! If one is offline, the raise waits for the regular interval: that peer may be the only one that
+//! can identify this node as stale, and has usually returned by then.
 
 use crate::identity::NodeDir;
 use ashlar_client::Client;
@@ -19,10 +22,10 @@ use ashlar_types::{NodeId, RangeId};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The shortest pause between two raises; the longest is twice that. It is drawn each time, so that nodes which were started
-/// together do not sync together.
+/// The shortest interval between raises; the longest is twice that. It is random, so that nodes
+/// that started together do not sync together.
 const PAUSE_MS_MIN: u64 = 30_000;
-/// How often it is asked whether all have heard of a start.
+/// How often to check whether all peers have accepted this boot.
 const HEARD_POLL: Duration = Duration::from_millis(250);
 
 /// Raises the incarnation.
@@ -31,14 +34,15 @@ pub(crate) struct Advance {
     pub(crate) dir: Arc<NodeDir>,
     pub(crate) client: Client,
     pub(crate) herald: Herald,
-    /// Who votes in the root, as it has said last. It may have no leader for a while.
+    /// The root's last known voters. The root may be without a leader for a while.
     pub(crate) root: Vec<NodeId>,
-    /// What it has come to; at first that of the boot.
+    /// The current incarnation, initially that of the boot.
     pub(crate) reached: u64,
 }
 
 impl Advance {
-    /// Goes on until the node stops. It is not dropped in between: its directory is free only when nothing is written there.
+    /// Runs until the node stops. It must not be cancelled, because the directory is released only
+    /// after the last write.
     pub(crate) async fn run(mut self) {
         let mut goes_on = tokio::select! {
             biased;
@@ -82,11 +86,11 @@ impl Advance {
                 return;
             }
         }
-        // who does not hear it now hears it before the next raise
+        // A peer that misses this announcement gets another before the next raise.
         self.herald.tell(&self.root, self.reached).await;
     }
 
-    /// `false`: the node stops.
+    /// Waits for one interval. Returns `false` if the node is stopping.
     async fn waits(&self) -> bool {
         let pause_ms = PAUSE_MS_MIN + self.host.random.next_u64() % PAUSE_MS_MIN;
         tokio::select! {
@@ -97,7 +101,7 @@ impl Advance {
     }
 }
 
-/// Who votes in the root now. `None`: it does not answer.
+/// The root's current voters; `None` if the root does not respond.
 pub(crate) async fn root_voters(client: &Client) -> Option<Vec<NodeId>> {
     let directory = client.confirmed_replicas().await.ok()?;
     let root = directory.ranges.iter().find(|one| one.range.id == RangeId::ROOT)?;

@@ -1,11 +1,11 @@
-//! Copies of the cluster map, in the directory of each node and on each of its disks.
+//! Copies of the cluster map, in each node directory and on each data disk.
 //!
-//! A backup of the metadata says where the data lay when it was saved. Since then slots may have moved, also to nodes that it does
-//! not know, and nothing is left where it would look. So a cluster that goes on from a backup takes its nodes, disks and
-//! placement groups from the newest copy (`docs/adr/0024`).
+//! A metadata backup records where the data was when it was saved. Slots may have moved since, even
+//! to nodes that the backup does not know. A restore therefore takes the nodes, disks and placement
+//! groups from the newest copy (`docs/adr/0024`).
 //!
-//! A copy is there before a slot is dropped where it was. Each life of the cluster has its own: where one goes on from a map that is
-//! too old, the copies of before tell better.
+//! A copy is written before a moved slot is dropped from its old disk. Each restore generation has
+//! its own file, so that the earlier copies survive a restore from an outdated map.
 
 use crate::config::NodeConfig;
 use crate::member::duties::Duties;
@@ -17,17 +17,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Before the number of the life.
+/// The file name, before the number of the restore generation.
 const PREFIX: &str = "cluster-map-";
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// While data moves the map changes all the time. What has moved is dropped where it was ten seconds later.
+/// The map changes constantly while data moves. A moved slot is dropped from its old disk ten
+/// seconds later.
 const KEEP_EVERY: Duration = Duration::from_secs(5);
-/// How long a disk may take: the others have copies, too.
+/// The timeout for one disk. The other disks have copies too.
 const WRITE_PATIENCE: Duration = Duration::from_secs(5);
 
 impl Duties {
-    /// Keeps the newest map, until the node stops; then once more. It is not dropped while it writes: the node's directory is
-    /// free only then.
+    /// Saves the newest map until the node stops, and then once more. It must not be cancelled,
+    /// because the node directory is released only after the last write.
     pub(crate) async fn keep_map(self) {
         let (mut kept, mut pause) = (Epoch(0), LOOK_EVERY);
         loop {
@@ -50,7 +51,7 @@ impl Duties {
         join_all(paths.into_iter().map(|path| self.write(path, bytes.clone()))).await;
     }
 
-    /// Where copies of this name belong now. Disks that take no writes, or do not answer, are left alone.
+    /// The paths at which to write this file. Skips disks that accept no writes or do not respond.
     fn copies(&self, name: &str) -> Vec<PathBuf> {
         let mut paths = vec![self.dir.path(name)];
         if let Some(data) = &self.data {
@@ -73,7 +74,7 @@ impl Duties {
     }
 }
 
-/// The newest map of a cluster of which a node, or one of its disks, has a copy.
+/// The newest copy of the cluster's map in a node's directory or on its disks.
 pub async fn newest(host: &Host, config: &NodeConfig, cluster: ClusterId) -> Option<ClusterMap> {
     let disk = host.disk.clone();
     let dirs = [&config.dir].into_iter().chain(&config.data.disks);
@@ -99,7 +100,7 @@ pub(crate) fn newest_in(
     maps.filter(|map| map.cluster == cluster).max_by_key(|map| map.epoch)
 }
 
-/// What a copy is called: later ones of the same life take its place.
+/// The file name of a copy. A later map of the same restore generation replaces it.
 fn name_at(epoch: Epoch) -> String {
     format!("{PREFIX}{}", ClusterMap::restorations_at(epoch))
 }
@@ -110,7 +111,7 @@ fn is_copy(path: &Path) -> bool {
     life.is_some_and(|life| life.parse::<u64>().is_ok())
 }
 
-/// A checksum, then what the root answers who asks for the map.
+/// A checksum, followed by the root's encoded response to a map query.
 fn bytes_of(map: &ClusterMap) -> Vec<u8> {
     let answer = encode(&RootAnswer::WholeMap(Some(Box::new(map.clone().into()))));
     let mut bytes = crc32c::crc32c(&answer).to_le_bytes().to_vec();

@@ -1,8 +1,8 @@
-//! Becoming a member: the service that admits nodes by one-time tokens, and the call with which a node asks.
+//! Joining a cluster: the service that admits nodes by one-time tokens, and its client.
 //!
-//! The token's secret is known to the operator alone; the root keeps its hash and forgets it when it is used. It expires by
-//! cluster time, and no clock of a single machine counts. The joining node makes its own key and sends only a signing request,
-//! so no private key travels.
+//! Only the operator knows a token's secret. The root stores its hash, and removes it when the
+//! token is used. Tokens expire by cluster time, not by one machine's clock. The joining node
+//! generates its own key and sends only a signing request, so that key never leaves it.
 
 use crate::config::{NodeConfig, is_loopback};
 use crate::identity::{Identity, NodeDir, RootKey};
@@ -76,11 +76,11 @@ impl Membership for MembershipService {
             self.check_release(&request).await?;
         }
         let can_renew = request.root_version >= ashlar_types::SETTINGS_VERSIONS.root;
-        // before the token is used up
+        // This can fail, so it precedes the use of the token.
         let seeds = self.members().await?;
         let op = RootOp::Join {
             token: token.hash(),
-            // the root has the time by which the token was issued
+            // The root checks the expiry against cluster time.
             now_ms: 0,
             name: request.name,
             zone: request.zone,
@@ -142,7 +142,8 @@ impl Membership for MembershipService {
 }
 
 impl MembershipService {
-    /// A node that knows less than the cluster uses could not open a replica or serve every object.
+    /// A node that lacks the cluster's apply versions could not open a replica or serve every
+    /// object.
     async fn check_release(&self, request: &JoinRequest) -> Result<(), Status> {
         let first = ApplyVersions::FIRST;
         let known = ApplyVersions {
@@ -163,8 +164,8 @@ impl MembershipService {
         )))
     }
 
-    /// Where the members are. This one may have started just now, and have no map of its own yet; and who joins and is told of
-    /// nobody finds nobody, however often it starts.
+    /// The members' addresses. This node may have just started and have no map yet, and a node that
+    /// joins with an empty list could never find the cluster.
     async fn members(&self) -> Result<Vec<String>, Status> {
         let mut map = self.client.map();
         if map.nodes.is_empty() {
@@ -223,7 +224,8 @@ fn role_text(role: Role) -> String {
     .to_owned()
 }
 
-/// Where a new node finds the members. It would look for one that names no machine on its own.
+/// The members' addresses for a new node. Fails on a wildcard address, which would lead the new
+/// node to its own machine.
 fn addresses_in(map: &ClusterMap) -> Result<Vec<String>, Status> {
     if let Some(Node { id, address, .. }) = map.nodes.values().find(|node| is_any(&node.address)) {
         return Err(Status::failed_precondition(format!(
@@ -233,12 +235,13 @@ fn addresses_in(map: &ClusterMap) -> Result<Vec<String>, Status> {
     Ok(map.nodes.values().map(|member| member.address.clone()).collect())
 }
 
-/// Whether an address is that of whichever machine looks for it.
+/// Whether the address is a wildcard.
 fn is_any(address: &str) -> bool {
     ["0.0.0.0:", "[::]:"].iter().any(|any| address.starts_with(any))
 }
 
-/// A node that nobody can dial is worse than none: the others count on it. `seed`: the member that admits it.
+/// Refuses an address that other nodes cannot reach, because they would depend on an unreachable
+/// member. `seed` is the address of the admitting member.
 fn check_address(address: &str, seed: &str) -> Result<()> {
     if is_any(address) {
         bail!(
@@ -253,13 +256,13 @@ fn check_address(address: &str, seed: &str) -> Result<()> {
     Ok(())
 }
 
-/// What a join gives beside the identity.
+/// The result of a join.
 pub(crate) struct Joined {
     pub(crate) identity: Identity,
     pub(crate) seeds: Vec<String>,
 }
 
-/// Asks a member to admit this node, and keeps what it answers.
+/// Asks a member to admit this node, and stores the credentials that it returns.
 pub(crate) async fn join(
     host: &Host,
     config: &NodeConfig,
@@ -290,7 +293,8 @@ pub(crate) async fn join_with(
     } else {
         Dialer::new(host.clone(), &Security::Plain)
     };
-    // only where it is used: its length is left to a chance that is not the host's, and so would be a simulated run
+    // Only with TLS: the length depends on randomness outside the host, which would make
+    // simulations nondeterministic.
     let (key, csr_pem) = config.internal.tls.then(signing_request).transpose()?.unzip();
     let request = JoinRequest {
         token: token.reveal(),
@@ -331,18 +335,18 @@ pub(crate) async fn join_with(
     Ok(Joined { identity, seeds: reply.seeds })
 }
 
-/// A member, and whether it has become one just now.
+/// The result of [`enlist`].
 #[derive(Debug)]
 pub struct Enlisted {
-    /// Who it is.
+    /// The node's identity.
     pub identity: Identity,
-    /// Whether it was nobody before.
+    /// Whether this call made it a member.
     pub is_new: bool,
 }
 
-/// Makes a node a member before it runs. Who is one stays what it is: said again, nothing is changed.
+/// Joins a node to a cluster without starting it. An existing member is left unchanged.
 pub async fn enlist(host: &Host, config: &NodeConfig) -> Result<Enlisted> {
-    // it may run: then its directory is locked
+    // The node may be running and hold the lock.
     if let Some(identity) = member_in(&NodeDir::beside(host, &config.dir))? {
         return Ok(Enlisted { identity, is_new: false });
     }
@@ -357,12 +361,12 @@ pub async fn enlist(host: &Host, config: &NodeConfig) -> Result<Enlisted> {
     let joined = join(host, config, &dir, &address).await?;
     dir.set_seeds(&joined.seeds)?;
     dir.set_address(&address)?;
-    // last: whoever has an identity needs nothing else of a join
+    // The identity comes last, because it marks the join as complete.
     dir.set_identity(&joined.identity)?;
     Ok(Enlisted { identity: joined.identity, is_new: true })
 }
 
-/// Who the node of a directory is; `None`: nobody yet.
+/// The identity in a node directory, if any.
 fn member_in(dir: &NodeDir) -> Result<Option<Identity>> {
     if let Some(own) = dir.founding()? {
         bail!(
@@ -410,17 +414,17 @@ pub(crate) mod tests {
     use std::sync::Mutex;
     use tonic::Streaming;
 
-    /// How long the map takes, while all else is answered at once.
+    /// The delay of the map. All other requests are answered at once.
     const LATE: Duration = Duration::from_millis(100);
-    /// The last step of cluster time: in 1970, far from the clock of whoever runs the test.
+    /// The last recorded cluster time: in 1970, far from the real clock.
     const TOLD_MS: u64 = 1_000_000_000;
-    /// Since then.
+    /// The time that has passed since.
     const GONE_MS: u64 = 40_000;
 
-    /// What the root was told to do.
+    /// The commands that the root received.
     type Told = Arc<Mutex<Vec<RootOp>>>;
 
-    /// Plays the root.
+    /// A mock of the root.
     struct SlowMap {
         host: Host,
         map: ClusterMap,
@@ -542,8 +546,7 @@ pub(crate) mod tests {
         host.shutdown.request();
     }
 
-    /// L1: one from a machine whose clock was an hour behind was void at once, and no machine came in through one whose clock was
-    /// an hour ahead.
+    /// L1: a token's lifetime must not depend on the clock of the issuing or admitting node.
     #[tokio::test(start_paused = true)]
     async fn l1_a_token_lasts_as_long_as_was_said_whatever_the_clocks_of_its_machines_say() {
         let host = Host::real().with_network(Arc::new(MemoryNetwork::new(1 << 16)));
@@ -559,12 +562,12 @@ pub(crate) mod tests {
             panic!("{told:?}")
         };
         assert_eq!(hash, token);
-        // the root takes the later one of this and its own time
+        // The root uses the later of this and its own time.
         assert_eq!((*expires_ms, *now_ms), (TOLD_MS + GONE_MS + 600_000, 0));
         host.shutdown.request();
     }
 
-    /// What a node listens on that was told nothing else, and what it says that listens everywhere.
+    /// Covers the default listen address and wildcard addresses.
     #[test]
     fn l1_nobody_joins_where_no_other_machine_could_dial_him_or_he_the_members() {
         let refused = |address, seed| check_address(address, seed).is_err();

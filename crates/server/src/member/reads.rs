@@ -1,4 +1,4 @@
-//! Says to collectors of garbage which reads are open at this gateway, and to audits which sessions it uses.
+//! Reports this gateway's open reads to garbage collectors, and its sessions to audits.
 
 use ashlar_client::{Client, OpenReadNumbers};
 use ashlar_wire::proto::downloads_server::Downloads;

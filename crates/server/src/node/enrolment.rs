@@ -10,7 +10,7 @@ use ashlar_wire::{Authority, Security};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Who the node is in this term, and what it speaks with.
+/// The node's identity for this run, and its credentials.
 pub(super) struct Enrolled {
     pub(super) identity: Identity,
     pub(super) founding: Option<Founding>,
@@ -76,7 +76,7 @@ pub(super) async fn enroll(
     dir.set_address(address)?;
     let founders = founding.as_ref().map_or(&[][..], |list| &list.nodes[..]);
     let founders = founders.iter().filter(|node| node.roles.contains(&Role::Meta));
-    // the founders may all have been replaced since
+    // All initial members may have been replaced since.
     let mut seeds: BTreeSet<String> = founders.map(|node| node.address.clone()).collect();
     seeds.extend(dir.seeds()?);
     seeds.extend(dir.members()?.into_values());
@@ -98,8 +98,9 @@ pub(super) async fn enroll(
     })
 }
 
-/// All nodes of a cluster have the same: only who founds one alone makes it, and not if others have joined since. `told`: by the
-/// operator. `members`: so many the cluster had when this node last knew.
+/// The root key of a node that has none stored. All nodes share one key, so it is generated only by
+/// a node that bootstraps alone, and only if no other has joined. `told` is the operator's key, and
+/// `members` the last known number of members.
 fn first_root_key(
     host: &Host,
     told: Option<RootKey>,
@@ -113,7 +114,8 @@ fn first_root_key(
     )
 }
 
-/// A cluster of one: its authority, its certificate, its founding list. Each is durable before the next.
+/// Bootstraps a single-node cluster: its authority, certificate and list of initial members. Each
+/// is durable before the next.
 fn found_alone(host: &Host, config: &NodeConfig, dir: &NodeDir, address: &str) -> Result<Founding> {
     if !config.has(Role::Meta) {
         bail!(
@@ -144,7 +146,7 @@ fn check_cluster(
     config: &NodeConfig,
 ) -> Result<()> {
     let Some(list) = founding else { return Ok(()) };
-    // some programs write such digits in capitals
+    // Some programs write hexadecimal digits in upper case.
     let named: ClusterId = list.cluster.parse().context("founding.cluster")?;
     if named != identity.cluster {
         bail!(
@@ -174,7 +176,7 @@ mod tests {
     use ashlar_types::NodeId;
     use std::path::Path;
 
-    /// Its own directory has them in small letters.
+    /// The node directory has the cluster id in lower case.
     #[test]
     fn l1_a_founder_starts_again_also_where_its_list_has_the_cluster_in_capitals() {
         let identity = Identity::new(ClusterId(0xabcd), NodeId(1));
@@ -207,7 +209,8 @@ mod tests {
             first_root_key(&host, None, Some(&list(1)), members).expect("it is alone");
         }
         let told = RootKey::generate(&host);
-        // one of three; one that has joined, and one that others have joined, which have lost it
+        // Nodes that have lost the key: one of three initial members, a node that joined, and one
+        // that others joined.
         for (founding, members) in [(Some(list(3)), 0), (None, 3), (Some(list(1)), 3)] {
             let made = |told| first_root_key(&host, told, founding.as_ref(), members);
             let refused = made(None).expect_err("it is not");

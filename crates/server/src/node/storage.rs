@@ -38,7 +38,8 @@ impl Storage {
         let book = address_book(enrolled.founding.as_ref(), dir)?;
 
         if config.admin.serve {
-            // before disks and log are opened: what they count is counted by who is there then
+            // Must precede opening the disks and the log, whose metrics bind to the recorder
+            // installed then.
             drop(ashlar_admin::install_recorder());
         }
         let data = start_data(host, config, &enrolled.identity, dir).await?;
@@ -60,7 +61,7 @@ impl Storage {
     }
 }
 
-/// Where the others were last, so that they find each other also when none of them has the map yet.
+/// The last known addresses, so that nodes find each other before any of them has the map.
 fn address_book(founding: Option<&Founding>, dir: &NodeDir) -> Result<AddressBook> {
     let founders = founding.map_or(&[][..], |list| &list.nodes[..]);
     let mut book: BTreeMap<NodeId, String> =
@@ -121,7 +122,7 @@ async fn start_meta(
         return Ok(None);
     }
     let (told, files) = (config.clone(), host.disk.clone());
-    // nobody waits for a disk that hangs
+    // Not awaited, because a disk may hang.
     host.tasks.blocking(Box::new(move || {
         warn_of_reserves(&told, &*files);
         warn_of_shared_disks(&told, &*files);
@@ -166,7 +167,7 @@ fn warn_of_reserves(config: &NodeConfig, files: &dyn Disk) {
     );
 }
 
-/// Nodes without metadata need not say it: only where nodes are few do shards of an extent lie on one.
+/// Only for metadata nodes: several shards of an extent share a node only in small clusters.
 fn warn_of_shared_disks(config: &NodeConfig, files: &dyn Disk) {
     let Some([first, second]) = config.shared_disks(files) else { return };
     tracing::warn!(
@@ -176,14 +177,14 @@ fn warn_of_shared_disks(config: &NodeConfig, files: &dyn Disk) {
     );
 }
 
-/// That of a node without metadata.
+/// The incarnation announcer of a node without metadata.
 fn herald(host: &Host, identity: &Identity, dialer: &Dialer, addresses: Addresses) -> Herald {
     let (host, dialer) = (host.clone(), dialer.clone());
     let Identity { cluster, incarnation, .. } = *identity;
     Herald::new(host, dialer, addresses, cluster, identity.node(), incarnation)
 }
 
-/// Finds where nodes are dialled.
+/// Resolves node ids to addresses.
 fn addresses(book: &AddressBook, discovered: &AddressBook) -> Addresses {
     let books = [discovered.clone(), book.clone()];
     Arc::new(move |node: NodeId| books.iter().find_map(|book| book.load().get(&node).cloned()))
@@ -215,7 +216,8 @@ pub(super) fn client_config(enrolled: &Enrolled, config: &NodeConfig) -> ClientC
     let identity = &enrolled.identity;
     let default = ClientConfig::new(enrolled.seeds.clone(), identity.node(), identity.incarnation);
     let streams = config.s3.memory_bytes.filter(|_| config.has(Role::Gateway)).unwrap_or_default();
-    // a short body takes twice its length here: what the S3 port lets in is not to wait behind it
+    // A short body takes twice its length here, and requests that the S3 port has admitted must not
+    // wait for memory.
     let memory_bytes = default.memory_bytes.max(streams.saturating_mul(2));
     let stall_after_min = config.s3.stall_after_min.unwrap_or(default.stall_after_min);
     ClientConfig { memory_bytes, stall_after_min, ..default }

@@ -60,8 +60,8 @@ const SLOW_CHANGE: Kind = Kind { is_change: true, ..SLOW_READ };
 /// A scan of all objects can take hours.
 const SCAN: Kind = Kind { timeout: Duration::from_secs(7 * 24 * 3600), ..READ };
 
-/// The node that is meant by its id, the number in that, or its name; `None`: there is none. Machines that were started on the same
-/// directory have the same name: what several answer to means none of them.
+/// Finds a node by its id, number or name; `None` if there is none. Nodes that were started on the
+/// same directory path share a name, and an ambiguous name is an error.
 pub fn node_named<'a>(map: &'a ClusterMap, name: &str) -> Result<Option<&'a Node>> {
     let is_meant = |node: &&Node| {
         node.name == name || node.id.to_string() == name || node.id.0.to_string() == name
@@ -75,7 +75,7 @@ pub fn node_named<'a>(map: &'a ClusterMap, name: &str) -> Result<Option<&'a Node
     Ok(meant.first().copied())
 }
 
-/// A member that is asked.
+/// A client for one member.
 #[derive(Debug, Clone)]
 pub struct Member {
     host: Host,
@@ -95,7 +95,8 @@ enum Route {
     Through { api: ApiClient, target: Option<String> },
 }
 
-/// Where the member is dialled whose configuration file, or first directory, `place` is, and what opens its door.
+/// The address and TLS settings of the member whose configuration file or first directory is
+/// `place`.
 pub fn door(host: &Host, place: &Path) -> Result<(String, Security)> {
     address_and_security(host, current_config(host, place)?)
 }
@@ -176,7 +177,7 @@ impl Member {
         Self { host: host.clone(), address: address.to_owned(), link, route }
     }
 
-    /// Another member, for what only that one can do.
+    /// A client for another member, for operations that only that member can perform.
     #[must_use]
     pub fn beside(&self, address: &str) -> Self {
         let mut route = self.route.clone();
@@ -212,7 +213,7 @@ impl Member {
         }
     }
 
-    /// What there is.
+    /// The cluster map and the data nodes' reports.
     pub async fn overview(&self) -> Result<Overview> {
         match self.call(READ, &CLUSTER_MAP, &Empty {}).await? {
             Some(map) => Ok(map.into()),
@@ -220,7 +221,7 @@ impl Member {
         }
     }
 
-    /// What an audit has found that ended no longer ago than this, or that is done now.
+    /// The report of an audit that ended within `age_max`, or else of a new one.
     pub async fn audit(&self, age_max: Duration) -> Result<AuditReport> {
         let age_ms = u64::try_from(age_max.as_millis()).unwrap_or(u64::MAX);
         match self.call(SCAN, &AUDIT_REPORT, &AuditAge { age_ms }).await? {
@@ -239,7 +240,7 @@ impl Member {
         Ok(self.list_replicas(false).await?.directory)
     }
 
-    /// The same, and who leads which of them, as far as the nodes say so.
+    /// The replica directory, and the range leaders that the nodes report.
     pub async fn replicas_and_leaders(&self) -> Result<(ReplicaDirectory, Leaders)> {
         self.list_replicas(true).await.map(|all| (all.directory, all.leaders))
     }
@@ -251,7 +252,8 @@ impl Member {
         }
     }
 
-    /// Moves replicas, or strikes a node off. An error says whether it may have been done (C7).
+    /// Moves replicas, or removes a node. An error states whether the change may have been made
+    /// (C7).
     pub async fn change_replicas(&self, change: &ChangeReplicas) -> Result<()> {
         match self.call(CHANGE, &CHANGE_REPLICAS, &ReplicaStep { change: change.clone() }).await? {
             Some(Empty {}) => Ok(()),
@@ -284,7 +286,8 @@ impl Member {
         }
     }
 
-    /// Lets go what lies on disks for the sake of backups alone. An error says whether it may have been done (C7).
+    /// Releases the data that is retained only for backups. An error states whether the change may
+    /// have been made (C7).
     pub async fn end_sparing(&self) -> Result<()> {
         match self.call(CHANGE, &RELEASE_SNAPSHOT, &Empty {}).await? {
             Some(Empty {}) => Ok(()),
@@ -292,7 +295,7 @@ impl Member {
         }
     }
 
-    /// Begins to split a range; gives what the right side will be called.
+    /// Starts to split a range, and returns the id of the right side.
     pub async fn split_range(&self, split: &SplitRange) -> Result<RangeId> {
         let (range, bucket, key) = match split {
             SplitRange::Middle(range) => (Some(range.to_string()), None, None),
@@ -330,7 +333,8 @@ impl Member {
         }
     }
 
-    /// Has work of a kind stand still, or go on. An error says whether it may have been done (C7).
+    /// Pauses or resumes a kind of background work. An error states whether the change may have
+    /// been made (C7).
     pub async fn change_pause(&self, change: &ChangePause) -> Result<()> {
         let response = match *change {
             ChangePause::Pause { kind, for_seconds, all } => {
@@ -358,7 +362,7 @@ impl Member {
         }
     }
 
-    /// What the profile of a bucket is and what it holds, or what a wish came to. An error says whether it may have been done
+    /// Shows or changes a bucket's profile. An error states whether the change may have been made
     /// (C7).
     pub async fn bucket_profile(&self, asked: &AskProfile) -> Result<ProfileReport> {
         let kind = if asked.wish.is_some_and(|wish| !wish.dry_run) { SLOW_CHANGE } else { SCAN };
@@ -377,7 +381,8 @@ impl Member {
         }
     }
 
-    /// Ends a small range, whose keys its left neighbour takes. An error says whether it may have been done (C7).
+    /// Merges a small range into its left neighbour. An error states whether the change may have
+    /// been made (C7).
     pub async fn merge_range(&self, range: RangeId) -> Result<()> {
         match self.call(CHANGE, &MERGE_RANGE, &SelectRange { range: range.to_string() }).await? {
             Some(Empty {}) => Ok(()),
@@ -385,7 +390,8 @@ impl Member {
         }
     }
 
-    /// Takes disks out of use, or back; or says what that would mean. An error says whether it may have been done (C7).
+    /// Changes the state of disks, or previews the change. An error states whether it may have been
+    /// made (C7).
     pub async fn change_disks(&self, change: &ChangeDisks) -> Result<DisksChange> {
         let kind = if change.dry_run { SLOW_READ } else { SLOW_CHANGE };
         let disks = change.disks.iter().copied().map(HexId).collect();
@@ -538,7 +544,7 @@ mod tests {
         }
     }
 
-    /// Meets a member that breaks its connection off once something was sent to it.
+    /// Calls a member that drops the connection after receiving a request.
     async fn met_with_a_break(change: &ChangeDisks) -> String {
         let host = Host::real().with_network(Arc::new(MemoryNetwork::new(1 << 16)));
         let listener = host.network.listen("member").await.expect("listens");

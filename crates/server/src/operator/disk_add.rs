@@ -1,33 +1,34 @@
-//! One more disk for a node that runs: the first step of a replacement, alone (`docs/adr/0028`). Its node judges the directory,
-//! keeps it in its own list, and tells the root. Data moves there by itself, as to each disk that is new.
+//! Adds a disk to a running node, which is also the first step of a replacement (`docs/adr/0028`).
+//! The node validates the directory, stores it in its list and registers it with the root. Data
+//! then moves to the disk automatically.
 //!
-//! The same may be asked again: a disk that the cluster knows is left as it is, and one of which it has not heard, since an
-//! answer was lost on the way, is told of (C7).
+//! The request is idempotent: a known disk is left unchanged, and one whose registration was lost
+//! is registered again (C7).
 
 use crate::operator::{Member, Overview};
 use anyhow::{Context, Result, bail};
 use ashlar_host::DiskUsage;
 use ashlar_types::{Disk, DiskId, DiskState, NodeId, Role};
 
-/// What has come of adding a disk, or would.
+/// The result of adding a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Addition {
     /// It is in use now.
     Added(DiskId),
     /// It was in use before; nothing was changed.
     WasThere(DiskId),
-    /// It was only asked whether it may be, and nothing speaks against a disk of this size.
+    /// A dry run found that a disk of this size can be added.
     Possible(DiskUsage),
 }
 
-/// What a node has in a directory, and the cluster knows of that.
+/// The state of a directory on a node.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Standing<'a> {
     /// No disk is served from it.
     Free,
-    /// One of this size is, and the cluster has not heard of it.
+    /// A disk of this size is served from it, but is not registered.
     Untold(DiskUsage),
-    /// One is that is a member.
+    /// A registered disk is served from it.
     Member(&'a Disk),
 }
 
@@ -43,8 +44,8 @@ impl<'a> Standing<'a> {
     }
 }
 
-/// Makes an empty directory of a node a disk; or only says whether it may be one. An error says whether it may have been done
-/// (C7).
+/// Makes an empty directory of a node a disk, or only checks that this is possible. An error states
+/// whether the disk may have been added (C7).
 pub async fn add(
     member: &Member,
     node: NodeId,

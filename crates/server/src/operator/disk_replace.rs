@@ -1,6 +1,6 @@
-//! Replacing a disk by another one of the same node (`docs/adr/0028`): the new one comes in, the old one goes as it would
-//! without that: emptied where its node serves it, declared dead where not. All of it is judged before anything is changed,
-//! and may be asked again: what has been done is not done twice (C7).
+//! Replaces a disk with another on the same node (`docs/adr/0028`). The new disk is added, and the
+//! old one is drained if its node serves it, or else declared dead. Everything is validated before
+//! the first change, and the request is idempotent (C7).
 
 use crate::operator::disk_add::Standing;
 use crate::operator::node_removal::{needed_dead_disk, until_over};
@@ -17,21 +17,21 @@ use ashlar_types::{Disk, DiskId, DiskState, Node};
 use ashlar_wire::proto::DiskStatus;
 use std::ops::ControlFlow;
 
-/// How a disk goes.
+/// How the old disk leaves the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WayOut {
-    /// Its node serves it: its slots move elsewhere.
+    /// Its node serves it, so it is drained.
     Emptied,
-    /// Its node does not have it, or it hangs: it is declared dead, and rebuilt elsewhere.
+    /// It is missing or hung, so it is declared dead and rebuilt elsewhere.
     Lost,
-    /// That has happened already.
+    /// It is already dead.
     Dead,
-    /// It has been struck off already.
+    /// It is already removed.
     Removed,
 }
 
 impl WayOut {
-    /// That of a disk, as its node says.
+    /// Decides from the disk's state and its node's report.
     fn of(overview: &Overview, disk: &Disk) -> Self {
         match disk.state {
             DiskState::Removed => Self::Removed,
@@ -45,7 +45,7 @@ impl WayOut {
         }
     }
 
-    /// What is asked of the cluster for that.
+    /// The change to request from the cluster, if any.
     pub fn step(self) -> Option<DiskStep> {
         match self {
             Self::Emptied => Some(DiskStep::Drain),
@@ -55,18 +55,18 @@ impl WayOut {
     }
 }
 
-/// What a replacement is, or would be.
+/// The result or preview of a replacement.
 #[derive(Debug, Clone)]
 pub struct Replacement {
-    /// How the old disk goes.
+    /// How the old disk leaves.
     pub way_out: WayOut,
-    /// What has been done with it, or may be.
+    /// The result or preview of the change to the old disk.
     pub change: DisksChange,
-    /// The new disk; `None`: it has not come in.
+    /// The new disk; `None` if it has not been added.
     pub new: Option<DiskId>,
 }
 
-/// Whether a disk may be replaced by one in a directory of its node, and what that means. Nothing is changed.
+/// Previews the replacement of a disk by a directory of its node. Changes nothing.
 pub async fn foresee(member: &Member, old: DiskId, directory: &str) -> Result<Replacement> {
     let overview = member.overview().await?;
     // This comes first, because it makes the node notice a disk that was wiped a moment ago.
@@ -87,7 +87,7 @@ pub async fn foresee(member: &Member, old: DiskId, directory: &str) -> Result<Re
             "{directory} holds disk {old}, which {} is still using: mount the new disk in another directory",
             node.id
         ),
-        // it came in when the same was said before, or by the configuration
+        // An earlier request or the configuration has added it.
         Standing::Member(new) => (Some(new.id), None),
         Standing::Untold(usage) => (None, Some(usage)),
         Standing::Free => (None, Some(offer?)),
@@ -111,7 +111,7 @@ pub async fn foresee(member: &Member, old: DiskId, directory: &str) -> Result<Re
     Ok(Replacement { way_out, change, new })
 }
 
-/// Replaces it, if it may be. The old disk is still to be struck off when it has no slots left.
+/// Replaces the disk if that is allowed. The old disk must still be removed once it has no slots.
 pub async fn replace(member: &Member, old: DiskId, directory: &str) -> Result<Replacement> {
     let planned = foresee(member, old, directory).await?;
     if !planned.change.refusals.is_empty() {
@@ -120,7 +120,7 @@ pub async fn replace(member: &Member, old: DiskId, directory: &str) -> Result<Re
     let overview = member.overview().await?;
     let (_, node) = found(&overview, old)?;
     let new = match planned.new.filter(|new| overview.map.is_read(*new)) {
-        // its node need not be asked, and may be of a release that takes no disk while it runs
+        // The node need not be called, and its release may not support adding disks online.
         Some(new) => new,
         None => member.beside(&node.address).add_replacement(directory, old).await?,
     };
@@ -141,7 +141,7 @@ pub async fn replace(member: &Member, old: DiskId, directory: &str) -> Result<Re
     Ok(Replacement { change, new: Some(new), ..planned })
 }
 
-/// Strikes off a disk whose slots have left it, for who has waited for that. What is refused as things are is said at once.
+/// Removes a disk that has no slots left. A permanent refusal is reported at once.
 pub async fn strike_off(host: &Host, member: &Member, disk: DiskId) -> Result<DisksChange> {
     let change = async |dry_run: bool| -> Result<DisksChange> {
         let (disks, step) = (vec![disk], DiskStep::Remove);
@@ -153,8 +153,8 @@ pub async fn strike_off(host: &Host, member: &Member, disk: DiskId) -> Result<Di
     until_struck_off(host, change).await
 }
 
-/// Tries again where the root has no leader just then, or nobody knows what has become of it. `change` does it, or only says
-/// whether it may be.
+/// Retries while the root has no leader or the outcome is unknown. `change` performs or previews
+/// the removal.
 async fn until_struck_off(
     host: &Host,
     change: impl AsyncFn(bool) -> Result<DisksChange>,
@@ -190,11 +190,12 @@ fn found(overview: &Overview, disk: DiskId) -> Result<(&Disk, &Node)> {
     Ok((disk, node.with_context(|| format!("{} is no longer a member of the cluster", disk.node))?))
 }
 
-/// Judges the drain of a disk as if the new one were in its node already: where a cluster is small, nothing else has room.
+/// Evaluates the drain as if the new disk had been added, because a small cluster has no other
+/// space.
 fn judged_with(overview: &Overview, old: &Disk, offered: Option<DiskUsage>) -> DisksChange {
     let (mut map, mut nodes) = (overview.map.clone(), overview.nodes.clone());
     if let Some(usage) = offered {
-        // ids are random: none is this one
+        // Disk ids are random, so this one is unused.
         let id = DiskId(u128::MAX);
         let capacity_bytes = usage.total_bytes;
         // A disk of the same size may be filled completely. `shortage` checks its free space.
@@ -264,7 +265,7 @@ mod tests {
         assert!(replaced.slots > 0);
     }
 
-    /// Behind hours of waiting the root may have no leader just then, or the answer may be lost.
+    /// After hours of waiting, the root may be without a leader or the response may be lost.
     #[tokio::test]
     async fn l1_a_replaced_disk_is_struck_off_also_if_that_cannot_be_at_once() {
         let host = Host { clock: Arc::new(Hurried), ..Host::real() };

@@ -1,6 +1,7 @@
-//! Striking a node off: what is in its way, and what of that goes by itself.
+//! Node removal: finds the replicas and disks that block it, and waits for them to drain.
 //!
-//! The root judges it once more (`RootOp::RemoveNode`), so that nothing that comes in between is lost with the node.
+//! The root validates the removal again (`RootOp::RemoveNode`), so that data placed on the node in
+//! the meantime is not lost.
 
 use crate::operator::{Member, Overview};
 use anyhow::{Context, Result, anyhow};
@@ -12,42 +13,42 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A member that does not answer so often in a row is asked no more: it may be restarted meanwhile.
+/// The most consecutive failed calls to a member, which leaves it time to restart.
 const UNANSWERED_MAX: u32 = 60;
 const REFUSAL_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// What keeps a node from being struck off.
+/// The replicas and disks that block the removal of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InTheWay {
-    /// How many ranges it holds, or is to hold.
+    /// The number of ranges that it holds or is receiving.
     pub ranges: usize,
-    /// Whether they leave it.
+    /// Whether its replicas are being drained.
     pub is_drained: bool,
-    /// Its disks that have not been struck off: how each stands, and how many slots it has.
+    /// Its disks that have not been removed, each with its state and number of slots.
     pub disks: Vec<(DiskId, DiskState, usize)>,
 }
 
-/// What is to be done next, so that a node can be struck off in the end.
+/// The next step towards removing a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
-    /// Nothing is in the way: the node.
+    /// Remove the node.
     StrikeOffNode,
-    /// These are empty: they are struck off before it.
+    /// Remove these empty disks first.
     StrikeOffDisks(Vec<DiskId>),
-    /// What is left leaves by itself.
+    /// Wait for the drain.
     Wait,
-    /// Something would stay for ever: why.
+    /// Waiting would never end, for this reason.
     Refuse(String),
 }
 
-/// What is in the way now. `None`: there is no such node any more.
+/// The current obstacles; `None` if the node no longer exists.
 pub async fn look(member: &Member, node: NodeId) -> Result<Option<InTheWay>> {
     let (overview, directory) = (member.overview().await?, member.replicas().await?);
     Ok(InTheWay::of(&overview.map, &directory, node))
 }
 
-/// Waits until ranges and slots have left a node that is being drained, and strikes its disks off: then nothing is in the way.
-/// `say` hears what is waited for, whenever that changes. Broken off, it may be begun again.
+/// Waits until a draining node has no ranges or slots, and removes its disks. `say` receives the
+/// remaining work whenever it changes. It can be called again after an interruption.
 pub async fn clear_the_way(
     host: &Host,
     member: &Member,
@@ -91,8 +92,8 @@ pub async fn wait_until_empty(
     cleared.await.context("the node could not be removed yet: repeat the command")?
 }
 
-/// Strikes off a node in whose way nothing is any more; gives what there is without it. Where nobody says whether it was done,
-/// the next look does.
+/// Removes a node that has no obstacles left, and returns the resulting state. An unknown outcome
+/// is resolved by checking again.
 pub async fn strike_off_node(host: &Host, member: &Member, node: NodeId) -> Result<Overview> {
     let struck_off = until_over(host, async || -> Result<ControlFlow<Result<Overview>>> {
         let (overview, directory) = (member.overview().await?, member.replicas().await?);
@@ -110,8 +111,8 @@ pub async fn strike_off_node(host: &Host, member: &Member, node: NodeId) -> Resu
     struck_off.await.context("cannot confirm that the node was removed: repeat the command")?
 }
 
-/// Takes one turn after the other. A turn may fail because nobody answers: the member is restarted, or the root has no leader.
-/// That ends it only after many in a row.
+/// Repeats a step until it finishes. A step can fail while the member restarts or the root has no
+/// leader, so only many consecutive failures are an error.
 pub(crate) async fn until_over<T>(
     host: &Host,
     mut turn: impl AsyncFnMut() -> Result<ControlFlow<T>>,
@@ -128,8 +129,8 @@ pub(crate) async fn until_over<T>(
     }
 }
 
-/// Whether the next turn follows one that was to strike off disks. Where the root had no leader just then, that stands among the
-/// `refusals` too: so it is tried again, and the next look knows a refusal that lasts.
+/// Turns refusals to remove disks into an error, so that the step is retried. A refusal may only
+/// mean that the root had no leader; the next check detects a permanent one.
 pub(super) fn may_go_on(refusals: &[String]) -> Result<()> {
     if refusals.is_empty() {
         return Ok(());
@@ -137,7 +138,8 @@ pub(super) fn may_go_on(refusals: &[String]) -> Result<()> {
     Err(anyhow!("cannot remove the node's disks: {}", refusals.join("; ")))
 }
 
-/// Gives why it is not done. Of what nobody knows whether it was done, the next look says what became of it.
+/// Removes disks, and returns the refusals. After an error the outcome is unknown until the next
+/// check.
 pub(super) async fn strike_off(member: &Member, disks: Vec<DiskId>) -> Result<Vec<String>> {
     if let Some(refusal) = Box::pin(needed_dead_disk(member, &disks)).await? {
         return Ok(vec![refusal]);
@@ -176,7 +178,7 @@ async fn objects_at_risk(member: &Member, disks: &[DiskId]) -> Result<Option<(Di
 }
 
 impl InTheWay {
-    /// As the cluster says it is now. `None`: there is no such node any more.
+    /// The obstacles according to the map and directory; `None` if the node no longer exists.
     pub fn of(map: &ClusterMap, directory: &ReplicaDirectory, node: NodeId) -> Option<Self> {
         map.nodes.get(&node)?;
         let own = map.disks.values().filter(|disk| disk.node == node);
@@ -188,7 +190,7 @@ impl InTheWay {
         })
     }
 
-    /// Each as a sentence; empty: nothing is.
+    /// One sentence per obstacle.
     pub fn reasons(&self) -> Vec<String> {
         let ranges = match (self.ranges, self.is_drained) {
             (0, _) => None,
@@ -212,7 +214,8 @@ impl InTheWay {
         ranges.into_iter().chain(self.disks.iter().map(disk)).collect()
     }
 
-    /// What comes next for who waits. Nothing is begun that nobody has asked for: emptying the node is a drain.
+    /// The next step for a caller that waits. It never starts a drain, which the operator must
+    /// request.
     pub fn next(&self) -> Next {
         let stays = self.disks.iter().any(|(_, state, _)| *state == DiskState::Healthy);
         if stays || (self.ranges > 0 && !self.is_drained) {
@@ -226,7 +229,8 @@ impl InTheWay {
         match (empty.is_empty(), self.ranges + self.disks.len()) {
             (true, 0) => Next::StrikeOffNode,
             (true, _) => Next::Wait,
-            // not before all of the node is empty: until then somebody may use it again
+            // Disks are removed only once the whole node is empty. Until then the drain can be
+            // cancelled.
             (false, left) if left > empty.len() => Next::Wait,
             (false, _) => Next::StrikeOffDisks(empty),
         }
@@ -281,7 +285,7 @@ mod tests {
         set(&mut map, 20, DiskState::Removed);
         set(&mut map, 21, DiskState::Removed);
         assert_eq!(next(&map, &holds(&[1, 3], &[2])), Next::StrikeOffNode);
-        // said again after a lost answer
+        // A retry after a lost response.
         map.nodes.remove(&NODE);
         assert_eq!(InTheWay::of(&map, &holds(&[1, 3], &[]), NODE), None);
     }
@@ -290,7 +294,7 @@ mod tests {
     async fn l1_a_node_is_waited_for_also_while_the_root_has_no_leader() {
         let host = Host { clock: Arc::new(Hurried), ..Host::real() };
         let (mut turns, no_leader) = (0, || anyhow!("the root has no leader"));
-        // whatever was asked for in these turns: also that disks are struck off
+        // This holds for any step, including the removal of disks.
         let answered_late = until_over(&host, async || -> Result<ControlFlow<&'static str>> {
             turns += 1;
             if turns <= UNANSWERED_MAX { Err(no_leader()) } else { Ok(ControlFlow::Break("over")) }
@@ -300,7 +304,7 @@ mod tests {
         assert!(never.await.is_err());
     }
 
-    /// The root has a leader that is asked whether they may go, and has lost it when they are to go.
+    /// The root loses its leader between the check of the disks and their removal.
     #[tokio::test]
     async fn l1_a_node_is_waited_for_also_when_its_disks_cannot_be_struck_off_at_once() {
         let host = Host { clock: Arc::new(Hurried), ..Host::real() };

@@ -25,7 +25,7 @@ pub fn node_named(overview: &Overview, name: &str) -> Result<NodeId> {
         .id)
 }
 
-/// The disk that is meant by its id, or by the directory in which it lies.
+/// Finds a disk by its id or directory.
 pub fn disk_named(overview: &Overview, name: &str) -> Result<DiskId> {
     if let Ok(id) = name.parse::<DiskId>()
         && overview.map.disks.contains_key(&id)

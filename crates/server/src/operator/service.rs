@@ -92,7 +92,7 @@ impl OperatorService {
 
     pub(crate) async fn split_range(&self, asked: SplitRange) -> Result<RangeId, Status> {
         let at = self.split_point(asked).await?;
-        // before an id is reserved
+        // Checked before a range id is reserved.
         let state = self.client.split_state(&at).await.map_err(|failure| not_answered(&failure))?;
         can_split(&state)?;
         let child = match self.client.begin_split(&at).await {
@@ -165,7 +165,8 @@ impl OperatorService {
             Ok(refusals) if refusals.is_empty() => change_disks(&cluster, asked).await,
             refused => refused.map(|refusals| DisksChange { refusals, ..DisksChange::default() }),
         };
-        // not as unavailable: that is also what a connection says that breaks, when nobody knows what was done
+        // Not `unavailable`: a broken connection has that code, and means that the outcome is
+        // unknown.
         let change = change.map_err(|failure| Status::failed_precondition(failure.to_string()))?;
         if change.done || !change.changed.is_empty() || !change.unknown.is_empty() {
             let DisksChange { done, changed, unknown, .. } = &change;
@@ -223,7 +224,7 @@ impl OperatorService {
     }
 }
 
-/// A range knows splits when it applies by a version that has them: until then it would refuse, without a reason.
+/// A range whose apply version predates splits would refuse without giving a reason.
 fn can_split(state: &SplitState) -> Result<(), Status> {
     if state.is_supported() {
         return Ok(());

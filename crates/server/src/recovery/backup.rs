@@ -1,8 +1,10 @@
-//! Backups of the metadata: taken from a cluster that is used, checked without one, and made the metadata of a node.
+//! Metadata backups: saves one from a running cluster, verifies it offline, and restores it to a
+//! node.
 //!
-//! Who saves asks the leaders of all ranges himself: each holds its answers back until all have their moment (crate `meta`,
-//! `capture`). A moment in which a leader changed, a range split, or somebody waited for too long is void, and another one is
-//! taken. The manifest comes last: a directory without it is no backup.
+//! The saving process calls the leaders of all ranges itself. Each leader holds its responses back
+//! until all have captured a view, which makes the views consistent (crate `meta`, `capture`). A
+//! leader change, split or timeout invalidates the attempt, which is then repeated. The manifest is
+//! written last, and a directory without it is not a backup.
 
 pub mod adoption;
 mod capture;
@@ -34,27 +36,27 @@ use tonic::Streaming;
 /// The version of the manifest that this binary writes.
 const FORMAT: u32 = 1;
 pub(crate) const MANIFEST: &str = "manifest.json";
-/// How often a moment is tried: a leader may change, a range may split, a busy disk may take its time.
+/// The most retries. A leader change, a split or a busy disk can invalidate an attempt.
 const TRIES_MAX: u32 = 20;
 const TRY_AGAIN_AFTER: Duration = Duration::from_millis(250);
-/// How long the neighbour of a range that has ended may take to have its keys, before that counts as a moment that is void.
+/// How long an attempt waits for a merge to complete.
 const MERGE_PATIENCE: Duration = Duration::from_secs(10);
-/// How long a leader may take for a step: somewhat longer than it gives itself.
+/// The timeout of a step, somewhat longer than the leader's own.
 const STEP_PATIENCE: Duration = Duration::from_secs(6);
-/// How long a node that runs takes at most to take a connection.
+/// A running node accepts a connection within this time.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
-/// Files that are written at the same time; the other leaders wait with theirs.
+/// The most files that are written concurrently.
 const FILES_AT_ONCE: usize = 4;
 
-/// What a backup says of itself.
+/// The description of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     format: u32,
-    /// The release that has saved it.
+    /// The release that saved it.
     pub release: String,
-    /// Whose it is.
+    /// The cluster's id.
     pub cluster: String,
-    /// When it was saved, in milliseconds since 1970, by the clock of who saved it.
+    /// When it was saved, in milliseconds since 1970, by the clock of the saving process.
     pub saved_ms: u64,
     /// The epoch of the cluster map.
     pub map_epoch: u64,
@@ -79,7 +81,7 @@ pub struct SavedFile {
     pub hash: String,
 }
 
-/// The manifest as it is written: with a sum over itself.
+/// The stored form of the manifest, with its checksum.
 #[derive(Serialize, Deserialize)]
 struct Sealed {
     /// CRC32C of the manifest as compact JSON.
@@ -145,8 +147,8 @@ impl Manifest {
     }
 }
 
-/// What is freed from the beginning of `saving` on stays on the disks: all of the backup that it makes can be restored. What was
-/// to stay for the one before may go when this one is whole.
+/// Runs `saving`, and retains all data that is deleted from its start on, so that the whole backup
+/// stays restorable. On success, releases the data retained for the previous backup.
 pub async fn keep_deleted<T>(
     member: &Member,
     saving: impl Future<Output = Result<T>>,
@@ -162,7 +164,7 @@ pub async fn keep_deleted<T>(
     Ok(saved)
 }
 
-/// Saves the metadata of a member's cluster, as it is at one moment, in a new directory.
+/// Saves a consistent backup of the metadata of a member's cluster in a new directory.
 pub async fn save(host: &Host, member: &Member, dir: &Path) -> Result<Manifest> {
     let disk = &*host.disk;
     let at = || format!("cannot write the directory {}", dir.display());
@@ -198,7 +200,7 @@ fn create_empty(disk: &(dyn Disk + 'static), dir: &Path) -> Result<()> {
 async fn save_once(host: &Host, member: &Member, dir: &Path) -> Result<Saved> {
     let overview = member.overview().await?;
     let (ranges, leaders) = settled_ranges(host, member).await?;
-    // of a moment that was void: a range that it had may have ended
+    // A failed attempt may have left the file of a range that has since been merged.
     host.disk.list(dir)?.iter().try_for_each(|left| host.disk.remove_file(left))?;
     let mut leading: BTreeSet<NodeId> = leaders.values().copied().collect();
     // The member may not have heard from a leader that is reachable from here.
@@ -229,7 +231,7 @@ async fn save_by_range(
         let asked = whom_to_ask(range, leaders.get(&range.range.id).copied());
         Saver::hold(host, member, overview, range, asked)
     });
-    // those that have answered let go when the others are dropped
+    // If one leader fails, dropping the others releases their responses.
     let mut savers = try_join_all(taken).await?;
     let kept = join_all(savers.iter_mut().map(|saver| saver.confirm(host))).await;
     kept.into_iter().collect::<Result<()>>()?;
@@ -241,7 +243,8 @@ async fn save_by_range(
     Ok(())
 }
 
-/// The ranges, when somebody has each key, and who leads them. A range that has ended has its keys for a moment longer.
+/// The ranges and their leaders, once every key has a range. During a merge, some keys briefly have
+/// none.
 async fn settled_ranges(host: &Host, member: &Member) -> Result<(Vec<RangeReplicas>, Leaders)> {
     let began = host.clock.now();
     loop {
@@ -256,7 +259,8 @@ async fn settled_ranges(host: &Host, member: &Member) -> Result<(Vec<RangeReplic
     }
 }
 
-/// The leader first: all other ranges hold their answers back until this one has been found, and who is away answers late.
+/// The nodes to try, leader first: all other ranges hold their responses until this one's leader is
+/// found, and an offline node costs a timeout.
 fn whom_to_ask(range: &RangeReplicas, leader: Option<NodeId>) -> VecDeque<NodeId> {
     leader.into_iter().chain(range.wanted()).chain(range.range.voters.iter().copied()).collect()
 }
@@ -266,7 +270,7 @@ async fn check_files(host: &Host, dir: &Path) -> Result<Saved> {
     Ok(host.tasks.run_blocking(move || read_backup(&*disk, &dir)).await?)
 }
 
-/// The leader of a range, while it takes part.
+/// A range leader that takes part in an attempt.
 struct Saver {
     range: RangeId,
     steps: mpsc::Sender<CutStep>,
@@ -274,7 +278,7 @@ struct Saver {
 }
 
 impl Saver {
-    /// Finds the leader of a range, and has it hold its answers back.
+    /// Finds the leader of a range, and makes it hold its responses back.
     async fn hold(
         host: &Host,
         member: &Member,
@@ -322,7 +326,7 @@ impl Saver {
         Ok(part.and_then(|part| part.part))
     }
 
-    /// All ranges have their moment: whether this one has kept it.
+    /// Once all ranges have captured a view, checks that this one's is still valid.
     async fn confirm(&mut self, host: &Host) -> Result<()> {
         let range = self.range;
         let step = CutStep { range: range.0, file_waits: true };
@@ -335,12 +339,12 @@ impl Saver {
         }
     }
 
-    /// Takes the file of the range.
+    /// Receives the range's file.
     async fn write(mut self, host: &Host, dir: &Path) -> Result<()> {
-        // it holds small objects whole, and lies where the operator likes
+        // The file contains the bodies of small objects, and the operator may put it anywhere.
         let file = host.disk.create_private(&dir.join(saved_name(self.range)))?;
         let step = CutStep { range: self.range.0, file_waits: false };
-        // a leader of an earlier release has sent it already, and may be done
+        // A leader of an earlier release has already sent the file, and may have closed the stream.
         let _sent = self.steps.send(step).await;
         let mut at = 0;
         while let Some(part) = self.next().await? {
@@ -352,7 +356,7 @@ impl Saver {
     }
 }
 
-/// Reads all of a backup, and says what it is. Needs no cluster.
+/// Reads and verifies a whole backup, and returns its manifest. Needs no cluster.
 pub async fn verify(host: &Host, dir: &Path) -> Result<Manifest> {
     let manifest = Manifest::read(&*host.disk, dir)?;
     let found = Manifest::of(&check_files(host, dir).await?, manifest.saved_ms);
@@ -369,19 +373,21 @@ pub async fn verify(host: &Host, dir: &Path) -> Result<Manifest> {
     Ok(manifest)
 }
 
-/// What a node goes on from.
+/// The result of a restore.
 #[derive(Debug)]
 pub struct Restored {
     /// The node.
     pub node: NodeId,
     /// The backup.
     pub saved: Manifest,
-    /// The epoch of a newer cluster map than that of the backup, which says where data has moved since. `None`: none was kept.
+    /// The epoch of the cluster map that was used in place of the backup's older one, if there was
+    /// such a map.
     pub newer: Option<Epoch>,
 }
 
-/// Makes a backup the metadata of a node that is stopped and has none: its configuration file, or its first directory, is
-/// `place`. `map`: a copy of the cluster map that is to say where data lies, in place of the newest that this node has.
+/// Restores a backup to a stopped node that has no metadata. `place` is the node's configuration
+/// file or first directory. `map` is a copy of the cluster map to use instead of the node's newest
+/// one.
 pub async fn restore(
     host: &Host,
     dir: &Path,
@@ -402,7 +408,7 @@ pub async fn restore_to(
     let manifest = verify(host, dir).await?;
     let recreated = Box::pin(recreate_node_directory(host, config)).await?;
     let home = recreated.as_ref().unwrap_or(&config.dir);
-    // locked: a node that runs is refused
+    // The lock refuses a running node.
     let node = NodeDir::open(host, home)?;
     nobody_answers(host, &node.members()?).await?;
     let identity = node.identity()?.with_context(|| {
@@ -462,7 +468,8 @@ async fn recreate_node_directory(host: &Host, config: &NodeConfig) -> Result<Opt
     crate::copies::reset(host, config).await.map(Some)
 }
 
-/// A cluster that lives needs no other past, and a node that lives no other machine.
+/// Fails if any member accepts a connection. Neither a restore nor an adoption may run beside the
+/// nodes that it replaces.
 pub(crate) async fn nobody_answers(host: &Host, members: &BTreeMap<NodeId, String>) -> Result<()> {
     let asked = members.iter().map(|(id, address)| async move {
         let connected = host.clock.timeout(CONNECT_PATIENCE, host.network.connect(address)).await;

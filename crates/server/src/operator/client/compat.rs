@@ -29,7 +29,7 @@ use ashlar_wire::proto::{
 };
 use tonic::{Code, Response, Status};
 
-/// A map of very many groups is larger than what a message may be by default.
+/// A map with very many groups exceeds the default message size.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 const UNDECODABLE: &str = "cannot decode the node's response: use a CLI of the same release";
@@ -206,7 +206,7 @@ fn decoded<T: Versioned>(body: &[u8]) -> Result<T> {
     decode(body).context(UNDECODABLE)
 }
 
-/// What a member has said. One that does not know a request says nothing by itself.
+/// The member's error message. A member that lacks the RPC sends none.
 fn said(status: &Status) -> &str {
     match status.code() {
         Code::Unimplemented => "the node's release does not support this request: upgrade it first",

@@ -59,7 +59,7 @@ fn disk_line(overview: &Overview, disk: &Disk) -> DiskInfo {
     }
 }
 
-/// What the root has decided comes first, then what its node says now.
+/// The state in the cluster map takes precedence over the node's report.
 fn disk_state(disk: &Disk, status: Option<&DiskStatus>, slots: usize) -> &'static str {
     match (disk.state, status) {
         (DiskState::Dead, _) => "dead",
@@ -79,7 +79,7 @@ fn disk_state(disk: &Disk, status: Option<&DiskStatus>, slots: usize) -> &'stati
     }
 }
 
-/// What a node has answered of one of its disks.
+/// A node's report on one of its disks.
 pub fn status_of(answer: &PingReply, disk: DiskId) -> Option<&DiskStatus> {
     answer.disks.iter().find(|status| status.disk[..] == disk.0.to_be_bytes())
 }
@@ -88,7 +88,7 @@ fn slots_of(map: &ClusterMap, disk: DiskId) -> usize {
     map.groups.values().flat_map(|group| &group.homes).filter(|home| **home == disk).count()
 }
 
-/// The moves that are under way of which this holds: the group, the slot's place in it, the target.
+/// The slot moves in progress that match a predicate on the group, slot index and target.
 fn moves(map: &ClusterMap, is: impl Fn(&PlacementGroup, usize, DiskId) -> bool) -> usize {
     let moving = |group: &&PlacementGroup| {
         group.moving.is_some_and(|(slot, to)| is(group, usize::from(slot.0), to))

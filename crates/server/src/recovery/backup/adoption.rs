@@ -1,12 +1,14 @@
-//! Makes a machine a node of a saved cluster, where the node's own directory is lost and its data disks are not.
+//! Recreates the identity of a node that has lost its node directory but not its data disks.
 //!
-//! A backup does not say who the machine is, but it has the cluster map, and the disks say whose they are, and may have a newer
-//! map ([`crate::member::kept_map`]). From these the machine gets the node's id, a certificate, and the addresses of the others. Then it
-//! is what a node is that has lost its metadata alone (`docs/adr/0009`): one of them gets the backup
-//! ([`crate::recovery::backup::restore`]), the others their replicas from there.
+//! The backup has the cluster map. The disks record their owner, and may have a newer map
+//! ([`crate::member::kept_map`]). From these the machine gets the node's id, a certificate and the
+//! other nodes' addresses. It is then like a node that has lost only its metadata
+//! (`docs/adr/0009`): one node gets the backup ([`crate::recovery::backup::restore`]), and the
+//! others resync from it.
 //!
-//! The node that was may still run somewhere. It is refused while it answers; later it is an old image
-//! ([`Identity::anew`]), and what it has of the metadata is of another life of the cluster (`docs/adr/0024`).
+//! The original node may still be running. The adoption is refused while it responds. If it returns
+//! later, it is a stale image ([`Identity::anew`]) whose metadata belongs to an earlier restore
+//! generation (`docs/adr/0024`).
 
 use crate::config::NodeConfig;
 use crate::external_key::{self, conversion};
@@ -26,33 +28,36 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What an operator says of a machine that is to be a node of before.
+/// The operator's input.
 #[derive(Debug, Clone)]
 pub struct Adoption {
-    /// The backup. Its manifest and the file of the root are enough.
+    /// The backup. Only its manifest and the root's file are needed.
     pub backup: PathBuf,
     /// The node: node-3, or its name.
     pub node: String,
-    /// A directory with copies of `root.json`, `tls/ca.pem` and `tls/ca.key` from the node that founded the cluster.
+    /// A directory with copies of `root.json`, `tls/ca.pem` and `tls/ca.key` from the node that
+    /// bootstrapped the cluster.
     pub keys: PathBuf,
-    /// There are no copies: new keys are made, and put there.
+    /// Generate the keys of which there are no copies, and store them in `keys`.
     pub new_keys: bool,
-    /// Where the node is dialled that gets the backup, if that is not where it was.
+    /// The address of the node that gets the backup, if that has changed.
     pub seed: Option<String>,
 }
 
-/// A machine that has become a node.
+/// The result of an adoption.
 #[derive(Debug)]
 pub struct Adopted {
-    /// Who it is now.
+    /// The node's new identity.
     pub identity: Identity,
-    /// Which of the node's disks is in each directory; `None`: none is, and a new one begins there when the node starts.
+    /// The node's disk in each directory. `None` if there is none, in which case the next start
+    /// formats a new one.
     pub disks: BTreeMap<PathBuf, Option<DiskId>>,
-    /// The disks of the node that are in none of them.
+    /// The node's disks that were not found.
     pub missing: Vec<DiskId>,
 }
 
-/// Makes the machine of this configuration a node that a backup names. Said again, it is one that is further still.
+/// Gives the configured machine the identity of a node in a backup. Repeating it only raises the
+/// incarnation.
 pub async fn adopt(host: &Host, config: &NodeConfig, wish: &Adoption) -> Result<Adopted> {
     let manifest = Manifest::read(&*host.disk, &wish.backup)?;
     let now_ms = host.clock.wall_ms();
@@ -62,7 +67,7 @@ pub async fn adopt(host: &Host, config: &NodeConfig, wish: &Adoption) -> Result<
     );
     let (files, from) = (host.disk.clone(), wish.backup.clone());
     let map = host.tasks.run_blocking(move || read_saved_map(&*files, &from)).await?;
-    // it may have joined since
+    // The node may have joined after the backup.
     let newest = kept_map::newest(host, config, map.cluster).await;
     let map = newest.filter(|newest| newest.epoch > map.epoch).map_or(map, Arc::new);
     let node = node_named(&map, &wish.node)?;
@@ -70,12 +75,12 @@ pub async fn adopt(host: &Host, config: &NodeConfig, wish: &Adoption) -> Result<
     let config = &Box::pin(unlocked(host, config, &wish.keys)).await?;
     let keys = Keys::of(host, config, wish)?;
 
-    // locked: a node that runs is refused
+    // The lock refuses a running node.
     let dir = NodeDir::open(host, &config.dir)?.with_keys_of(config);
     let mut identity = Identity::anew(map.cluster, node.id, now_ms);
     check_vacant(host, config, &dir, &identity)?;
     if let Some(known) = dir.identity()? {
-        // the clock may have been ahead when this was said last
+        // The clock may have been ahead at an earlier adoption.
         identity.incarnation = identity.incarnation.max(known.incarnation);
     }
     let disks = disks_of(host, config, &identity)?;
@@ -87,7 +92,7 @@ pub async fn adopt(host: &Host, config: &NodeConfig, wish: &Adoption) -> Result<
     let mut known = dir.known_disks()?;
     known.extend(disks.iter().filter_map(|(place, held)| Some((place.clone(), (*held)?))));
     dir.set_known_disks(&known)?;
-    // a founder without metadata would found an empty cluster
+    // Without the mark, an initial member that has no metadata would bootstrap an empty cluster.
     let mark = founded_mark(&config.meta_dir());
     let marked = host.disk.replace(&mark, b"");
     marked.with_context(|| format!("cannot write {}", mark.display()))?;
@@ -123,7 +128,7 @@ fn node_named<'a>(map: &'a ClusterMap, name: &str) -> Result<&'a Node> {
     })
 }
 
-/// Nothing is written over what somebody may need.
+/// Refuses to overwrite a directory whose contents may still be needed.
 fn check_vacant(host: &Host, config: &NodeConfig, dir: &NodeDir, wanted: &Identity) -> Result<()> {
     let meta = config.meta_dir();
     let at = || format!("cannot list {}", meta.display());
@@ -143,7 +148,7 @@ fn check_vacant(host: &Host, config: &NodeConfig, dir: &NodeDir, wanted: &Identi
     Ok(())
 }
 
-/// What is in the directories of the configuration. A disk of another node is refused.
+/// The disks in the configured directories. Refuses a disk of another node.
 fn disks_of(
     host: &Host,
     config: &NodeConfig,
@@ -157,16 +162,16 @@ fn disks_of(
     Ok(disks)
 }
 
-/// What all nodes of a cluster share, and no backup has.
+/// The cluster's shared secrets, which a backup does not contain.
 struct Keys {
     root: RootKey,
     rotated_ms: u64,
-    /// `None`: the internal port is plain.
+    /// `None` if the internal port has no TLS.
     authority: Option<Authority>,
 }
 
 impl Keys {
-    /// Those that lie where the operator says; or new ones, which lie there from then on.
+    /// Reads the keys from the operator's directory, after generating them there if requested.
     fn of(host: &Host, config: &NodeConfig, wish: &Adoption) -> Result<Self> {
         let tls = config.internal.tls;
         if wish.new_keys {
@@ -187,7 +192,8 @@ impl Keys {
         Ok(Self { root, rotated_ms: place.root_key_rotated_ms()?, authority })
     }
 
-    /// What is left of them stays: clients go on with their root key where the authority alone is lost.
+    /// Generates only the missing keys, so that clients keep their root key if only the authority
+    /// is lost.
     fn make(host: &Host, place: &Path, config: &NodeConfig) -> Result<()> {
         let dir = NodeDir::open(host, place)?.with_keys_of(config);
         let lacks_root = dir.root_key()?.is_none();
@@ -206,7 +212,8 @@ impl Keys {
         Ok(())
     }
 
-    /// Who holds metadata has the authority's key, as founders have: others can join through it.
+    /// Installs the keys. A metadata node also gets the authority's key, so that other nodes can
+    /// join through it.
     fn give(&self, dir: &NodeDir, config: &NodeConfig, to: &Identity) -> Result<()> {
         if let Some(authority) = &self.authority {
             // No earlier secret may remain: it would override these, or need a lost external key.
@@ -251,7 +258,7 @@ mod tests {
         assert_eq!(mark(dir.authority().expect("reads")), mark(made.authority));
     }
 
-    /// Every node has the root key, and only founders the authority's: so one may be left without the other.
+    /// Not every node has the authority's key, so the root key can survive without it.
     #[tokio::test]
     async fn a_key_that_is_left_stays_where_the_other_one_is_made_anew() {
         let host = Host::real().with_disk(Arc::new(SimDisk::new()));

@@ -1,4 +1,5 @@
-//! Coordinates a consistent cut with one stream per node (`docs/internals/backup.md`).
+//! Coordinates a consistent capture of all ranges, with one stream per node
+//! (`docs/internals/backup.md`).
 
 use crate::operator::Member;
 use anyhow::{Context, Result, anyhow, bail, ensure};

@@ -1,10 +1,11 @@
-//! A backup as one stream, for whatever takes one: `ashlar backup save - | aws s3 cp - s3://…`.
+//! Writes a backup as one stream, as in `ashlar backup save - | aws s3 cp - s3://…`.
 //!
-//! It is a tar archive of the files that a directory would have (`docs/formats/backup.md`), the manifest last: a stream that
-//! was cut off is no backup. `tar -x` makes it a directory again, so that nothing here reads it.
+//! The stream is a tar archive of the backup's files (`docs/formats/backup.md`). The manifest comes
+//! last, so a truncated stream is not a backup. ashlar never reads the stream: `tar -x` turns it
+//! into a directory.
 //!
-//! The files lie in the directory of a node first, where they are as secret as the metadata beside them. They cannot go out
-//! as they come: a leader may stop while it sends, and then all is done again.
+//! The files are staged in a node directory, where they are as protected as the metadata itself.
+//! They cannot be streamed as they arrive, because the whole attempt is repeated if a leader fails.
 
 use crate::operator::Member;
 use crate::recovery::backup::{MANIFEST, Manifest, save};
@@ -18,8 +19,8 @@ use std::sync::Arc;
 
 const READ_BUFFER_BYTES: usize = 1 << 20;
 
-/// Saves the metadata of a member's cluster, and writes it to `to` once it is whole. Until then it takes room in the
-/// directory of a node.
+/// Saves the metadata of a member's cluster, and writes it to `to` once it is complete. Until then
+/// it takes space in a node directory.
 pub async fn send<W: Write + Send + 'static>(
     host: &Host,
     member: &Member,
@@ -32,7 +33,7 @@ pub async fn send<W: Write + Send + 'static>(
     sent.context("cannot write the backup stream; the output is incomplete")
 }
 
-/// Where a backup lies on its way. Emptied when it is dropped, or by the next one.
+/// The staging directory. It is emptied on drop, or else by the next backup.
 struct Room {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
