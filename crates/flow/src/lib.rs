@@ -1,15 +1,17 @@
 //! Background jobs that exchange data and events with other systems.
+//!
+//! Each feature has a module. `README.md` lists them, and the modules that they share.
 
 pub mod access_logs;
 pub mod batches;
-pub mod engine;
+mod compat;
 pub mod history;
-pub mod identities;
 pub mod inventory;
-pub mod job;
+mod limiter;
+pub mod migration;
 pub mod notify;
-pub mod remote;
 pub mod replicate;
 pub mod site;
-pub mod source;
 pub mod transforms;
+
+pub use compat::{engine, identities, job, remote, source};

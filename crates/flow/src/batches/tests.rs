@@ -2,7 +2,7 @@
 
 use super::protocol::{LEASE, Request, Status, pack, unpack};
 use super::{BatchServer, Execution};
-use crate::engine::Limiter;
+use crate::limiter::Limiter;
 use ashlar_host::{Host, Shutdown};
 use ashlar_types::WorkKind;
 use futures::FutureExt as _;

@@ -2,7 +2,7 @@
 
 use super::handle::Replicator;
 use super::store::Store;
-use crate::source::{ListQuery, Source as _};
+use crate::migration::source::{ListQuery, Source as _};
 use anyhow::{Context as _, Result, anyhow, bail};
 use ashlar_api::replication::{Comparison, Difference};
 use ashlar_outbound::Body;

@@ -1,8 +1,8 @@
 //! The connection to a target that is an S3 store, and the limits that all its links share.
 
-use crate::engine::Limiter;
+use crate::limiter::Limiter;
+use crate::migration::remote::Remote;
 use crate::notify::Secrets;
-use crate::remote::Remote;
 use anyhow::{Context as _, Result, ensure};
 use ashlar_host::Host;
 use ashlar_outbound::{Body, Options, Outbound, OutboundError, Signing};
