@@ -5,6 +5,7 @@
 pub mod access_logs;
 pub mod batches;
 mod compat;
+mod error;
 pub mod history;
 pub mod inventory;
 mod limiter;
@@ -15,3 +16,4 @@ pub mod site;
 pub mod transforms;
 
 pub use compat::{engine, identities, job, remote, source};
+pub use error::api_error;

@@ -18,6 +18,5 @@ mod status;
 mod worker;
 
 pub use context::Migrations;
-pub use context::api_error;
 pub use sources::Sources;
 pub use worker::MigrationWorker;

@@ -4,7 +4,7 @@ use super::answer_cache::AnswerCache;
 use super::queue::Queue;
 use super::sink::{Secrets, Sink};
 use super::webhook::{Webhook, new_signing_secret};
-use crate::migration::job::api_error;
+use crate::error::api_error;
 use crate::replicate::Store;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ashlar_api::ApiError;

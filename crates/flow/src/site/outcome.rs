@@ -40,7 +40,7 @@ pub(super) fn may_be_applied(error: &Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::migration::job::api_error;
+    use crate::error::api_error;
     use anyhow::anyhow;
     use http::StatusCode;
 

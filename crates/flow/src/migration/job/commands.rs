@@ -1,9 +1,10 @@
 //! The commands that change the job's record. Each may be repeated.
 
-use super::context::{Migrations, api_error};
+use super::context::Migrations;
 use super::destination::objection;
 use super::plan::endpoint_of;
 use super::record::{self, Job, Superseded};
+use crate::error::api_error;
 use anyhow::{Result, bail, ensure};
 use ashlar_api::ApiError;
 use ashlar_api::migration::{Migration, MigrationRequest, Phase};

@@ -1,9 +1,8 @@
 //! What the commands and the worker share.
 
 use super::sources::Sources;
-use ashlar_api::ApiError;
 use ashlar_auth::Auth;
-use ashlar_client::{Client, Failure};
+use ashlar_client::Client;
 use ashlar_host::Host;
 use std::sync::Arc;
 
@@ -28,14 +27,5 @@ impl Migrations {
     /// The access to the source, for the engine.
     pub fn sources(&self) -> Arc<Sources> {
         Arc::clone(&self.sources)
-    }
-}
-
-/// An error that does not come from the cluster is a refusal.
-pub fn api_error(error: anyhow::Error) -> ApiError {
-    match error.downcast_ref() {
-        Some(Failure::Unknown { .. }) => ApiError::unknown(error),
-        Some(Failure::Unavailable { .. }) => ApiError::unavailable(error),
-        _ => error.downcast().unwrap_or_else(ApiError::conflict),
     }
 }

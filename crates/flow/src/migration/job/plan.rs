@@ -1,10 +1,11 @@
 //! Examines a source without changing anything.
 
-use super::context::{Migrations, api_error};
+use super::context::Migrations;
 use super::destination::objection;
 use super::record::{BUCKETS_MAX, Endpoint, Job};
 use super::settings::Settings;
 use super::status::general_findings;
+use crate::error::api_error;
 use crate::migration::identities::{self, ImportError, Outcome};
 use crate::migration::remote::Remote;
 use crate::migration::source::{ListQuery, Source, SourceError};

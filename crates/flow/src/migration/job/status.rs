@@ -1,8 +1,9 @@
 //! Builds the status and the report from the records.
 
-use super::context::{Migrations, api_error};
+use super::context::Migrations;
 use super::findings::Findings;
 use super::record::{BucketJob, Job, load_losses};
+use crate::error::api_error;
 use crate::migration::engine::UNNAMED_KEYS;
 use crate::migration::source::SourceError;
 use anyhow::Result;
