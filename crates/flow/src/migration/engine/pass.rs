@@ -5,7 +5,7 @@ use super::error::{EngineError, Result, retry};
 use super::layout::kept_etag;
 use super::progress::{ETAG_CHANGED, FindingKind, NOT_LISTED, Progress};
 use super::reconcile::{Comparison, Reconciler};
-use super::versions::{History, PAGE_ENTRIES};
+use super::versions::{PAGE_ENTRIES, SourceVersions};
 use crate::limiter::Limiter;
 use crate::migration::source::{Entry, ListQuery};
 use ashlar_host::TaskKind;
@@ -227,10 +227,10 @@ impl Context {
             Some(local) => local,
             None => self.engine.key_state(&self.bucket, key).await?.1,
         };
-        let history = row.listed.map(History::listed);
+        let source = row.listed.map(SourceVersions::listed);
         let mut progress = Progress::default();
         if let Pass::Verify { switched_ms } = pass {
-            match self.verify(key, &local, history.as_ref(), switched_ms).await {
+            match self.verify(key, &local, source.as_ref(), switched_ms).await {
                 // The reconciler reports it below.
                 Err(EngineError::Uncopyable(_)) if local.mark.settled.is_none() => {}
                 Err(EngineError::Uncopyable(reason)) => {
@@ -241,11 +241,11 @@ impl Context {
             }
         }
         // Otherwise each copy pass would look up every key that was ever deleted.
-        let was_removed = history.is_none() && local.versions.is_empty() && local.mark.revision > 0;
+        let was_removed = source.is_none() && local.versions.is_empty() && local.mark.revision > 0;
         if local.mark.settled.is_some() || (was_removed && pass == Pass::Copy) {
             return Ok(progress);
         }
-        let known = history.map(|history| Comparison { mode, local, history });
+        let known = source.map(|source| Comparison { mode, local, source });
         if mode.phase == Phase::Switched || !known.as_ref().is_some_and(Comparison::is_equal) {
             progress.add(Reconciler::new(self, key, false).run(known).await?.1);
         }
@@ -257,28 +257,28 @@ impl Context {
         &self,
         key: &str,
         local: &KeyState,
-        listed: Option<&History>,
+        listed: Option<&SourceVersions>,
         switched_ms: u64,
     ) -> Result<Progress> {
         let is_outdated =
-            |history: &History| local.mark.settled.is_some_and(|it| it != history.digest());
-        let history = match listed {
-            Some(history) if !is_outdated(history) => history,
-            _ => &self.history(key).await?,
+            |source: &SourceVersions| local.mark.settled.is_some_and(|it| it != source.digest());
+        let source = match listed {
+            Some(source) if !is_outdated(source) => source,
+            _ => &self.source_versions(key).await?,
         };
         let mut progress = Progress::default();
-        if is_outdated(history) {
+        if is_outdated(source) {
             let reason = "it changed at the source after the switch; the change was not copied";
             progress.report(key, FindingKind::SourceWritten, reason);
-        } else if history.entries.iter().any(|entry| entry.modified_ms > switched_ms) {
+        } else if source.entries.iter().any(|entry| entry.modified_ms > switched_ms) {
             let reason = "it was written at the source after the switch; the write was copied";
             progress.report(key, FindingKind::SourceWritten, reason);
         }
-        for entry in history.entries.iter().filter(|entry| !entry.is_marker) {
+        for entry in source.entries.iter().filter(|entry| !entry.is_marker) {
             if kept_etag(entry).is_none() {
                 progress.report(key, FindingKind::Altered, ETAG_CHANGED);
             }
-            if !history.is_listed && self.is_versioned() {
+            if !source.is_listed && self.is_versioned() {
                 progress.report(key, FindingKind::Altered, NOT_LISTED);
             }
         }

@@ -6,7 +6,7 @@ use super::layout::has_content;
 use super::placeholder::is_placeholder;
 use super::progress::{FindingKind, LATE_DELETION, NOT_LISTED, Progress};
 use super::transfer::{Guard, Transfer};
-use super::versions::{History, source_id};
+use super::versions::{SourceVersions, source_id};
 use crate::migration::source::{Entry, NULL_VERSION};
 use ashlar_types::migration::{ImportAction, KeyState, Mode, Phase, StoredVersion, UPDATES_MAX};
 use ashlar_types::{
@@ -22,21 +22,21 @@ const CONCURRENT_REREADS: usize = 4;
 const MUTABLE: [AttributeKind; 3] =
     [AttributeKind::Tags, AttributeKind::Retention, AttributeKind::LegalHold];
 
-/// A key in both stores. The mode was read before the history.
+/// A key in both stores. The mode was read before the source.
 pub(super) struct Comparison {
     pub(super) mode: Mode,
     pub(super) local: KeyState,
-    pub(super) history: History,
+    pub(super) source: SourceVersions,
 }
 
 impl Comparison {
     pub(super) fn is_equal(&self) -> bool {
-        let plan = Plan::new(&self.local.versions, &self.history.entries);
+        let plan = Plan::new(&self.local.versions, &self.source.entries);
         plan.removed.is_empty() && plan.missing.is_empty()
     }
 }
 
-/// An import always adds the newest version, so only the start of a history can be kept.
+/// An import always adds the newest version, so only the oldest versions can be kept.
 struct Plan<'a> {
     kept: Vec<(&'a StoredVersion, &'a Entry)>,
     removed: Vec<&'a StoredVersion>,
@@ -150,30 +150,27 @@ impl<'a> Reconciler<'a> {
         if local.mark.settled.is_some() {
             return Ok(None);
         }
-        let history = self.context.history(self.key).await;
+        let source = self.context.source_versions(self.key).await;
         // The key is not listed, and its current version is unreadable.
-        if matches!(history, Err(EngineError::Uncopyable(_))) {
+        if matches!(source, Err(EngineError::Uncopyable(_))) {
             self.context.hide(self.key, &mut self.guard(mode, local.mark.revision)).await?;
         }
-        Ok(Some(Comparison { mode, local, history: history? }))
+        Ok(Some(Comparison { mode, local, source: source? }))
     }
 
     fn guard(&self, mode: Mode, revision: u64) -> Guard {
         Guard { at: self.context.point(self.key), mode, revision, settle: None }
     }
 
-    async fn attempt(
-        &mut self,
-        Comparison { mode, local, history }: Comparison,
-    ) -> Result<Outcome> {
+    async fn attempt(&mut self, Comparison { mode, local, source }: Comparison) -> Result<Outcome> {
         self.skipped.clear();
-        if history.entries.is_empty() && local.versions.is_empty() && !self.marks_absent {
+        if source.entries.is_empty() && local.versions.is_empty() && !self.marks_absent {
             return Ok(Outcome::Absent);
         }
-        let settle = (mode.phase == Phase::Switched).then(|| history.digest());
+        let settle = (mode.phase == Phase::Switched).then(|| source.digest());
         let (mut placeholders, copies): (Vec<_>, Vec<_>) =
-            local.versions.into_iter().partition(|it| is_placeholder(it, &history.entries));
-        let mut wanted = self.wanted(history, &copies, mode.phase).await?;
+            local.versions.into_iter().partition(|it| is_placeholder(it, &source.entries));
+        let mut wanted = self.wanted(source, &copies, mode.phase).await?;
         let current = wanted.last().map(|entry| entry.version.clone());
         let mut guard = self.guard(mode, local.mark.revision);
         if mode.phase == Phase::Copy && !local.mark.uploads.is_empty() {
@@ -238,14 +235,14 @@ impl<'a> Reconciler<'a> {
         Ok(())
     }
 
-    /// The history, with the local versions that the source still serves but does not list.
+    /// The versions of `source`, and the local versions that the source still serves but does not list.
     async fn wanted(
         &mut self,
-        history: History,
+        source: SourceVersions,
         local: &[StoredVersion],
         phase: Phase,
     ) -> Result<Vec<Entry>> {
-        let History { entries: mut wanted, is_listed } = history;
+        let SourceVersions { entries: mut wanted, is_listed } = source;
         let known: BTreeSet<_> = wanted.iter().map(|entry| entry.version.clone()).collect();
         let mut position = 0;
         for version in local.iter().rev() {

@@ -1,4 +1,4 @@
-//! Finds the versions that a key has at the source. A history is ordered from oldest to newest.
+//! Finds the versions that a key has at the source.
 
 use super::context::Context;
 use super::error::{EngineError, Result};
@@ -11,13 +11,14 @@ use md5::{Digest as _, Md5};
 pub(super) const PAGE_ENTRIES: u32 = 1000;
 
 /// What the source shows of a key.
-pub(super) struct History {
+pub(super) struct SourceVersions {
+    /// Ordered from oldest to newest.
     pub(super) entries: Vec<Entry>,
     /// If not, only the current version is known.
     pub(super) is_listed: bool,
 }
 
-impl History {
+impl SourceVersions {
     /// Orders the entries of one key in a listing.
     pub(super) fn listed(mut entries: Vec<Entry>) -> Self {
         entries.reverse();
@@ -42,12 +43,12 @@ impl History {
 }
 
 impl Context {
-    pub(super) async fn history(&self, key: &str) -> Result<History> {
+    pub(super) async fn source_versions(&self, key: &str) -> Result<SourceVersions> {
         let entries = self.listed(key).await?;
         if !entries.is_empty() {
-            return Ok(History::listed(entries));
+            return Ok(SourceVersions::listed(entries));
         }
-        Ok(History { entries: Vec::from_iter(self.unlisted(key).await?), is_listed: false })
+        Ok(SourceVersions { entries: Vec::from_iter(self.unlisted(key).await?), is_listed: false })
     }
 
     /// Requests full pages, because SeaweedFS may fill a short one with longer keys.

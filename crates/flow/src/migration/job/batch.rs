@@ -1,6 +1,6 @@
 //! Runs one page of a pass on the leader of the range in which it starts.
 //!
-//! A batch holds no credentials. Each node opens the source from its own mirror of the job's record.
+//! A batch holds no credentials. Each node opens the source from its own copy of the job's record.
 
 use super::context::Migrations;
 use super::record::{self, Job, Superseded};

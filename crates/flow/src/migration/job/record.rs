@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const BUCKETS_MAX: usize = 2000;
 const JOB: &str = "job";
-/// Every node mirrors the records, so the buckets share this much for each of their lists.
+/// Every node caches the records, so the buckets share this much for each of their lists.
 const FINDINGS_BYTES_MAX: usize = 4 << 20;
 const LOSSES_MAX: usize = 16;
 

@@ -1,4 +1,4 @@
-//! Gives each node a client for the source, built from the mirrored record.
+//! Gives each node a client for the source, built from the cached record.
 
 use super::record::{self, Endpoint, Job};
 use crate::migration::engine::{Origin, Origins};

@@ -79,7 +79,7 @@ impl MigrationWorker {
 
     async fn run_epoch(&self, is_paused: bool) -> Result<()> {
         let Self { context, engine, .. } = self;
-        // The mirror may lack the previous leader's last changes, or the pause after a restore.
+        // The cached directory may lack the previous leader's last changes, or the pause after a restore.
         let read = context.auth.update(|directory, _| {
             ensure!(!directory.is_paused(), Superseded);
             Job::load(directory)
