@@ -12,6 +12,7 @@ mod limiter;
 pub mod migration;
 pub mod notify;
 pub mod replicate;
+mod s3_client;
 pub mod site;
 pub mod transforms;
 

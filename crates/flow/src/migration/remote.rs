@@ -1,24 +1,22 @@
-//! A read-only S3 client. It sends only GET and HEAD requests, in path style.
+//! Reads an S3 store as a [`Source`]. It sends only GET and HEAD requests.
 
-mod documents;
 mod keys;
 mod refusal;
 mod seaweedfs;
-#[cfg(test)]
-mod tests;
 
 use crate::migration::source::{Body, ListQuery, Listing, NULL_VERSION, Read, Source, SourceError};
-use ashlar_outbound::{Options, Outbound, ResponseBody, Signing};
+use crate::s3_client::{Limits, S3Client, SendError, documents};
+use ashlar_outbound::{Outbound, ResponseBody};
 use ashlar_sign::Credentials;
 use ashlar_types::Tags;
 use ashlar_types::lock::Retention;
 use async_trait::async_trait;
 use bytes::Bytes;
-use documents::invalid;
 use futures::{StreamExt, TryStreamExt};
 use http::header::{CONTENT_RANGE, IF_MATCH, RANGE};
 use http::request::Builder;
-use http::{HeaderMap, Method, Response, Uri};
+use http::{HeaderMap, Method, Response};
+use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,14 +25,12 @@ use std::time::Duration;
 const DOCUMENT_BYTES_MAX: usize = 32 << 20;
 const ERROR_BYTES_MAX: usize = 64 << 10;
 /// A listing can take this long on a store with hard disks.
-const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+const LIMITS: Limits =
+    Limits { response_bytes_max: u64::MAX, stall_timeout: Duration::from_secs(60) };
 
 /// An S3 endpoint and the credentials for it.
 pub struct Remote {
-    outbound: Arc<Outbound>,
-    origin: String,
-    access_key: String,
-    signing: Signing,
+    client: S3Client,
     /// Set once the store has answered that it does not implement ListObjectVersions.
     lacks_versions: AtomicBool,
 }
@@ -46,29 +42,31 @@ impl Remote {
         endpoint: &str,
         credentials: Credentials,
     ) -> Result<Self, SourceError> {
-        let origin = origin(endpoint)
+        let client = S3Client::new(outbound, endpoint, credentials)
             .ok_or_else(|| invalid("the endpoint must have the form http[s]://HOST[:PORT]"))?;
-        let access_key = credentials.access_key.clone();
-        let signing = Signing::new(credentials, None);
-        Ok(Self { outbound, origin, access_key, signing, lacks_versions: AtomicBool::new(false) })
+        Ok(Self::with_client(client))
+    }
+
+    pub(crate) fn with_client(client: S3Client) -> Self {
+        Self { client, lacks_versions: AtomicBool::new(false) }
     }
 
     pub(crate) fn endpoint(&self) -> &str {
-        &self.origin
+        &self.client.endpoint
     }
 
     pub(crate) fn access_key(&self) -> &str {
-        &self.access_key
+        &self.client.access_key
     }
 
     /// The names of all buckets.
     pub async fn buckets(&self) -> Result<Vec<String>, SourceError> {
-        documents::buckets(&self.bucket_list().await?)
+        Ok(documents::buckets(&self.bucket_list().await?)?)
     }
 
     /// The response of ListBuckets.
     pub(crate) async fn bucket_list(&self) -> Result<Bytes, SourceError> {
-        self.document(self.request("/", &[]).header(ashlar_s3::foreign::WITH_BUCKET_IDS, "true"))
+        self.document(self.client.get("/", &[]).header(ashlar_s3::foreign::WITH_BUCKET_IDS, "true"))
             .await
     }
 
@@ -93,14 +91,14 @@ impl Remote {
     /// The keys of the first 1,000 open multipart uploads. MinIO includes those of other buckets.
     pub async fn open_uploads(&self, bucket: &str) -> Result<Vec<String>, SourceError> {
         let document = self.subresource(bucket, "uploads").await?;
-        document.map_or(Ok(Vec::new()), |bytes| documents::uploads(&bytes))
+        Ok(document.map_or(Ok(Vec::new()), |bytes| documents::uploads(&bytes))?)
     }
 
     /// Whether the store is MinIO. A proxy may replace the `Server` header, so MinIO's refusal of
     /// its reserved bucket name also counts.
     pub async fn is_minio(&self) -> Result<bool, SourceError> {
         let request = self.on_bucket("minio", &[("location", "")]);
-        let (head, body) = Box::pin(self.exchange(request)).await?.into_parts();
+        let (head, body) = self.exchange(request).await?.into_parts();
         match refusal::classify(head.status, &head.headers, &collect(body, ERROR_BYTES_MAX).await?)
         {
             error @ (SourceError::Unreachable(_) | SourceError::Throttled(_)) => Err(error),
@@ -115,13 +113,14 @@ impl Remote {
 
     /// The quota of a MinIO bucket, in bytes.
     pub async fn quota(&self, bucket: &str) -> Result<Option<u64>, SourceError> {
-        let request = self.request("/minio/admin/v3/get-bucket-quota", &[("bucket", bucket)]);
-        optional(self.document(request).await)?.map_or(Ok(None), |bytes| documents::quota(&bytes))
+        let request = self.client.get("/minio/admin/v3/get-bucket-quota", &[("bucket", bucket)]);
+        let document = optional(self.document(request).await)?;
+        Ok(document.map_or(Ok(None), |bytes| documents::quota(&bytes))?)
     }
 
     /// The id that a MinIO deployment has under all its addresses; `None` if it does not reveal it.
     pub(crate) async fn deployment_id(&self) -> Result<Option<String>, SourceError> {
-        match self.document(self.request("/minio/admin/v3/info", &[])).await {
+        match self.document(self.client.get("/minio/admin/v3/info", &[])).await {
             Ok(bytes) => Ok(documents::deployment_id(&bytes)),
             Err(error) if error.is_transient() => Err(error),
             Err(_) => Ok(None),
@@ -130,16 +129,11 @@ impl Remote {
 
     /// MinIO's archive of users, groups and policies. It contains secret keys.
     pub async fn export_iam(&self) -> Result<Bytes, SourceError> {
-        self.document(self.request("/minio/admin/v3/export-iam", &[])).await
-    }
-
-    fn request(&self, path: &str, query: &[(&str, &str)]) -> Builder {
-        let separator = if query.is_empty() { "" } else { "?" };
-        Builder::new().uri([&self.origin, path, separator, &ashlar_sign::query(query)].concat())
+        self.document(self.client.get("/minio/admin/v3/export-iam", &[])).await
     }
 
     fn on_bucket(&self, bucket: &str, query: &[(&str, &str)]) -> Builder {
-        self.request(&ashlar_sign::path(&ashlar_sign::encode(bucket), ""), query)
+        self.client.request(Method::GET, &ashlar_sign::encode(bucket), "", query)
     }
 
     fn on_object(&self, read: Read<'_>, parameter: Option<(&str, &str)>) -> Builder {
@@ -147,25 +141,19 @@ impl Remote {
         let version = read.version.filter(|id| !(lacks_versions && *id == NULL_VERSION));
         let query: Vec<_> =
             version.map(|id| ("versionId", id)).into_iter().chain(parameter).collect();
-        let request =
-            self.request(&ashlar_sign::path(&ashlar_sign::encode(read.bucket), read.key), &query);
-        if read.key.starts_with('/') {
-            request.header(ashlar_s3::foreign::EXACT_KEYS, "true")
-        } else {
-            request
-        }
+        self.client.request(Method::GET, &ashlar_sign::encode(read.bucket), read.key, &query)
     }
 
     async fn exchange(&self, request: Builder) -> Result<Response<ResponseBody>, SourceError> {
-        let request = request.body(ashlar_outbound::Body::default()).map_err(invalid)?;
-        let options = Options::new(u64::MAX).stall_timeout(Some(STALL_TIMEOUT));
-        let response =
-            self.outbound.send(request, options.signed(&self.signing).repeatable()).await;
-        response.map_err(|error| SourceError::Unreachable(error.to_string()))
+        let response = self.client.send(request, ashlar_outbound::Body::default(), LIMITS);
+        Box::pin(response).await.map_err(|error| match error {
+            SendError::Malformed(error) => invalid(error),
+            SendError::Outbound(error) => SourceError::Unreachable(error.to_string()),
+        })
     }
 
     async fn send(&self, request: Builder) -> Result<(HeaderMap, ResponseBody), SourceError> {
-        let (head, body) = Box::pin(self.exchange(request)).await?.into_parts();
+        let (head, body) = self.exchange(request).await?.into_parts();
         if head.status.is_success() {
             return Ok((head.headers, body));
         }
@@ -232,7 +220,7 @@ impl Source for Remote {
         match self.list(list, ("versions", ""), &position).await {
             Ok((headers, bytes)) => match documents::versions(&bytes, list.resume) {
                 Err(_) if documents::is_object_listing(&bytes) => {}
-                Err(error) => return Err(error),
+                Err(error) => return Err(error.into()),
                 Ok(mut page) => {
                     // A listing that is URL-encoded contains only ASCII.
                     if !bytes.is_ascii() {
@@ -262,7 +250,8 @@ impl Source for Remote {
             Some(marker) => ("continuation-token", marker.key.as_str()),
             None => ("start-after", list.after),
         };
-        documents::objects(&self.list(list, ("list-type", "2"), &[position]).await?.1, list.resume)
+        let (_, bytes) = self.list(list, ("list-type", "2"), &[position]).await?;
+        Ok(documents::objects(&bytes, list.resume)?)
     }
 
     async fn head(&self, read: Read<'_>) -> Result<HeaderMap, SourceError> {
@@ -286,29 +275,19 @@ impl Source for Remote {
     }
 
     async fn tags(&self, read: Read<'_>) -> Result<Tags, SourceError> {
-        self.attribute(read, "tagging")
-            .await?
-            .map_or(Ok(Tags::new()), |bytes| documents::tags(&bytes))
+        let document = self.attribute(read, "tagging").await?;
+        Ok(document.map_or(Ok(Tags::new()), |bytes| documents::tags(&bytes))?)
     }
 
     async fn retention(&self, read: Read<'_>) -> Result<Option<Retention>, SourceError> {
-        self.attribute(read, "retention")
-            .await?
-            .map_or(Ok(None), |bytes| documents::retention(&bytes))
+        let document = self.attribute(read, "retention").await?;
+        Ok(document.map_or(Ok(None), |bytes| documents::retention(&bytes))?)
     }
 
     async fn legal_hold(&self, read: Read<'_>) -> Result<Option<bool>, SourceError> {
-        self.attribute(read, "legal-hold")
-            .await?
-            .map_or(Ok(None), |bytes| documents::legal_hold(&bytes))
+        let document = self.attribute(read, "legal-hold").await?;
+        Ok(document.map_or(Ok(None), |bytes| documents::legal_hold(&bytes))?)
     }
-}
-
-fn origin(endpoint: &str) -> Option<String> {
-    let uri: Uri = endpoint.parse().ok()?;
-    let scheme = uri.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https"))?;
-    let authority = uri.authority().filter(|authority| !authority.as_str().contains('@'))?;
-    (uri.path() == "/" && uri.query().is_none()).then(|| format!("{scheme}://{authority}"))
 }
 
 fn optional(result: Result<Bytes, SourceError>) -> Result<Option<Bytes>, SourceError> {
@@ -327,6 +306,10 @@ async fn collect(body: ResponseBody, bytes_max: usize) -> Result<Bytes, SourceEr
         bytes.extend_from_slice(&chunk);
     }
     Ok(bytes.into())
+}
+
+fn invalid(reason: impl Display) -> SourceError {
+    SourceError::Invalid(reason.to_string())
 }
 
 fn truncated(error: &io::Error) -> SourceError {

@@ -1,14 +1,14 @@
 //! The store from which a migration reads. The interface has no operation that modifies it.
 
+pub use crate::s3_client::listing::{Entry, Listing, Marker, NULL_VERSION};
+
+use crate::s3_client::documents::InvalidDocument;
 use ashlar_types::Tags;
 use ashlar_types::lock::Retention;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use http::HeaderMap;
-
-/// The id of a version that was written while versioning was off or suspended.
-pub const NULL_VERSION: &str = "null";
 
 /// Read access to an S3 store. Each call sends one request; the caller retries.
 #[async_trait]
@@ -48,48 +48,6 @@ pub struct ListQuery<'a> {
     pub resume: Option<&'a Marker>,
     /// The maximum number of entries.
     pub limit: u32,
-}
-
-/// A position in a listing, exactly as the source returned it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Marker {
-    /// `NextKeyMarker` or `NextContinuationToken`.
-    pub key: String,
-    /// `NextVersionIdMarker`.
-    pub version: Option<String>,
-}
-
-/// A page of a listing.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Listing {
-    /// Versions and delete markers.
-    pub entries: Vec<Entry>,
-    /// Common prefixes.
-    pub prefixes: Vec<String>,
-    /// Set if the page is truncated.
-    pub next: Option<Marker>,
-}
-
-/// A version or delete marker in a listing.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Entry {
-    /// The key.
-    pub key: String,
-    /// The version id; [`NULL_VERSION`] if it has none.
-    pub version: String,
-    /// Whether it is the key's current version.
-    pub is_latest: bool,
-    /// Whether it is a delete marker.
-    pub is_marker: bool,
-    /// The modification time, in milliseconds since 1970.
-    pub modified_ms: u64,
-    /// The entity tag, without quotes; empty for a delete marker.
-    pub etag: String,
-    /// The length in bytes.
-    pub size: u64,
 }
 
 /// Selects a version, or a part of one.
@@ -157,6 +115,12 @@ pub enum SourceError {
         /// The source's message.
         message: String,
     },
+}
+
+impl From<InvalidDocument> for SourceError {
+    fn from(InvalidDocument(reason): InvalidDocument) -> Self {
+        Self::Invalid(reason)
+    }
 }
 
 impl SourceError {

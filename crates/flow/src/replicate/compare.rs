@@ -2,6 +2,7 @@
 
 use super::handle::Replicator;
 use super::store::Store;
+use crate::migration::remote::Remote;
 use crate::migration::source::{ListQuery, Source as _};
 use anyhow::{Context as _, Result, anyhow, bail};
 use ashlar_api::replication::{Comparison, Difference};
@@ -120,6 +121,7 @@ async fn mirror_page(store: &Store, link: &Link, from: &Bookmark) -> Result<Side
     // S3 lists after a key. No key lies between that one and `from`, except in the gap before a range boundary.
     let mut after = String::from_utf8_lossy(&from.key).into_owned();
     after.pop();
+    let remote = Remote::with_client(store.client.clone());
     loop {
         let query = ListQuery {
             bucket: &link.destination.bucket,
@@ -127,7 +129,7 @@ async fn mirror_page(store: &Store, link: &Link, from: &Bookmark) -> Result<Side
             limit: MIRROR_PAGE_KEYS,
             ..ListQuery::default()
         };
-        let page = store.remote.list_objects(query).await.map_err(|error| {
+        let page = remote.list_objects(query).await.map_err(|error| {
             anyhow!(
                 "cannot list the destination: {}",
                 error.to_string().replace("the source", "the target")

@@ -2,9 +2,9 @@
 
 use super::store::{Store, StoreError};
 use super::transfer::{Error, Outcome, PARTS_AT_ONCE, Route, collect, is_large, key_of};
+use crate::s3_client::documents;
 use ashlar_outbound::Body;
 use ashlar_s3::replica::{mirror_headers, tagging_document};
-use ashlar_s3::xml;
 use ashlar_types::encryption::Scheme;
 use ashlar_types::replication::{ItemState, Lane, QueueEntry, ReplicaObject, ReplicaVersion};
 use ashlar_types::{AttributeKind, PartSummary, Span, bug};
@@ -166,7 +166,7 @@ impl Mirror<'_> {
     }
 
     fn request(&self, method: Method, key: &str, query: &[(&str, &str)]) -> Builder {
-        self.store.request(method, &self.route.destination.bucket, key, query)
+        self.store.client.request(method, &self.route.destination.bucket, key, query)
     }
 
     fn new_object(&self, method: Method, current: Current<'_>, query: &[(&str, &str)]) -> Builder {
@@ -210,7 +210,7 @@ impl Mirror<'_> {
     async fn keeps_versions(&self) -> Result<bool, Error> {
         let request = self.request(Method::GET, "", &[("versioning", "")]);
         match self.store.send(request, Body::default()).await.map_err(Error::from) {
-            Ok((_, document)) => Ok(is_fully_versioned(&document)),
+            Ok((_, document)) => Ok(documents::is_fully_versioned(&document)),
             Err(Error::Refused(_)) => Ok(false),
             Err(error) => Err(error),
         }
@@ -283,10 +283,8 @@ impl Mirror<'_> {
             .store
             .send(self.new_object(Method::POST, current, &[("uploads", "")]), Body::default())
             .await?;
-        let upload =
-            xml::parse(&body).ok().and_then(|root| root.raw_text("UploadId").map(str::to_owned));
-        let upload =
-            upload.ok_or_else(|| Error::Failed("the target returned no upload id".to_owned()))?;
+        let upload = documents::upload_id(&body)
+            .ok_or_else(|| Error::Failed("the target returned no upload id".to_owned()))?;
         let completed = self.complete(current, &upload, &parts).await;
         if !matches!(completed, Ok(true)) {
             let abort = self.request(Method::DELETE, current.key, &[("uploadId", &upload)]);
@@ -315,50 +313,19 @@ impl Mirror<'_> {
         let sending = (1..)
             .zip(parts)
             .map(|(number, part)| self.route.with_retries(move || send(number, part)));
-        let (mut etags, mut document) =
-            (stream::iter(Vec::from_iter(sending)).buffered(PARTS_AT_ONCE), String::new());
-        for number in 1..=parts.len() {
-            let Some(etag) = etags.try_next().await?.flatten() else { return Ok(false) };
-            let etag = etag.replace('&', "&amp;").replace('<', "&lt;");
-            document +=
-                &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
+        let mut sent = stream::iter(Vec::from_iter(sending)).buffered(PARTS_AT_ONCE);
+        let mut etags = Vec::new();
+        while let Some(etag) = sent.try_next().await? {
+            let Some(etag) = etag else { return Ok(false) };
+            etags.push(etag);
         }
-        let document = format!("<CompleteMultipartUpload>{document}</CompleteMultipartUpload>");
+        let document = documents::complete_upload(&etags);
         let request = self.request(Method::POST, current.key, &[("uploadId", upload)]);
         self.send_bytes(request, document.into()).await.map(|_| true)
     }
 }
 
-/// MinIO can exclude keys from versioning.
-fn is_fully_versioned(document: &[u8]) -> bool {
-    xml::parse(document).is_ok_and(|root| {
-        root.raw_text("Status") == Some("Enabled")
-            && root.raw_text("ExcludeFolders") != Some("true")
-            && root.children.iter().all(|child| child.name != "ExcludedPrefixes")
-    })
-}
-
 fn has_content(headers: &HeaderMap, object: &ReplicaObject) -> bool {
     let has = |name, value: String| headers.get(name).is_some_and(|found| *found == value);
     has(ETAG, format!("\"{}\"", object.etag)) && has(CONTENT_LENGTH, object.size.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_mirror_keeps_versions_only_if_versioning_covers_every_key() {
-        let keeps = |inner: &str| {
-            let document = format!("<VersioningConfiguration>{inner}</VersioningConfiguration>");
-            super::is_fully_versioned(document.as_bytes())
-        };
-        assert!(keeps("<Status>Enabled</Status>"));
-        for inner in [
-            "",
-            "<Status>Suspended</Status>",
-            "<Status>Enabled</Status><ExcludeFolders>true</ExcludeFolders>",
-            "<Status>Enabled</Status><ExcludedPrefixes><Prefix>a</Prefix></ExcludedPrefixes>",
-        ] {
-            assert!(!keeps(inner), "{inner}");
-        }
-    }
 }

@@ -40,7 +40,8 @@ impl Store {
         query: &[(&str, &str)],
         body: Body,
     ) -> Result<Option<Response>, StoreError> {
-        let request = self.request(method, bucket, "", &[&[(PARAMETER, "")], query].concat());
+        let request =
+            self.client.request(method, bucket, "", &[&[(PARAMETER, "")], query].concat());
         let (headers, body) = self.send(request, body).await?;
         if headers.get(CONTENT_TYPE).is_none_or(|kind| kind != MEDIA_TYPE) {
             return Ok(None);

@@ -1,12 +1,11 @@
 //! The connection to a target that is an S3 store, and the limits that all its links share.
 
 use crate::limiter::Limiter;
-use crate::migration::remote::Remote;
 use crate::notify::Secrets;
+use crate::s3_client::{Limits, S3Client, SendError, documents};
 use anyhow::{Context as _, Result, ensure};
 use ashlar_host::Host;
-use ashlar_outbound::{Body, Options, Outbound, OutboundError, Signing};
-use ashlar_s3::xml;
+use ashlar_outbound::{Body, Outbound, OutboundError};
 use ashlar_sign::Credentials;
 use ashlar_types::notification::Target;
 use bytes::Bytes;
@@ -19,9 +18,9 @@ use tokio::sync::Semaphore;
 
 /// A transfer must stay above the speed at which a gateway closes a connection, even when many nodes share the limit.
 const BANDWIDTH_MIN: u64 = 64 << 10;
-const RESPONSE_BYTES_MAX: u64 = 4 << 20;
-/// Longer than a cluster waits for itself, so that its own error arrives.
-const STALL_TIMEOUT: Duration = Duration::from_secs(45);
+/// The timeout is longer than a cluster waits for itself, so that its own error arrives.
+const LIMITS: Limits =
+    Limits { response_bytes_max: 4 << 20, stall_timeout: Duration::from_secs(45) };
 /// The pages of all queues that are in memory for one target.
 const PAGES_MAX: usize = 8;
 const DEFAULT_REGION: &str = "us-east-1";
@@ -33,9 +32,7 @@ pub(crate) struct Store {
     pub(super) bandwidth: Option<u64>,
     pub(super) limiter: Limiter,
     pub(super) pages: Arc<Semaphore>,
-    pub(super) remote: Remote,
-    outbound: Arc<Outbound>,
-    signing: Signing,
+    pub(crate) client: S3Client,
 }
 
 /// Why a request has no successful response.
@@ -53,6 +50,20 @@ pub(crate) enum StoreError {
 impl StoreError {
     pub(crate) fn has_code(&self, wanted: &str) -> bool {
         matches!(self, Self::Answered { code, .. } if code == wanted)
+    }
+}
+
+impl From<SendError> for StoreError {
+    fn from(error: SendError) -> Self {
+        match error {
+            SendError::Malformed(error) => Self::Answered {
+                status: StatusCode::BAD_REQUEST,
+                code: "InvalidRequest".to_owned(),
+                message: format!("the request cannot be sent: {error}"),
+            },
+            SendError::Outbound(OutboundError::Io(error)) => Self::Interrupted(error.to_string()),
+            SendError::Outbound(error) => Self::Unreachable(error),
+        }
     }
 }
 
@@ -90,52 +101,28 @@ impl Store {
         if let Some(pem) = &target.ca_pem {
             outbound = outbound.trusting(pem.as_bytes()).context("cannot use the CA file")?;
         }
-        let outbound = Arc::new(outbound);
-        let remote = Remote::new(Arc::clone(&outbound), &secrets.url, credentials.clone());
-        let remote = remote
-            .ok()
+        let client = S3Client::new(Arc::new(outbound), &secrets.url, credentials)
             .context("the URL of an S3 store must have the form http[s]://HOST[:PORT]")?;
-        (target.kind, target.endpoint) = (Target::STORE.to_owned(), remote.endpoint().to_owned());
+        (target.kind, target.endpoint) = (Target::STORE.to_owned(), client.endpoint.clone());
         Ok(Self {
             target,
             bandwidth: secrets.bandwidth,
             limiter: Limiter::new(host, secrets.bandwidth, None),
             pages: Arc::new(Semaphore::new(PAGES_MAX)),
-            remote,
-            outbound,
-            signing: Signing::new(credentials, None),
+            client,
         })
     }
 
     /// Fails if the address guard would refuse the store now.
     pub(crate) async fn check_address(&self) -> Result<()> {
-        Ok(self.outbound.check(&self.target.endpoint.parse()?).await?)
+        Ok(self.client.outbound.check(&self.target.endpoint.parse()?).await?)
     }
 
     /// Checks that the store knows the key. The key need not be allowed to list buckets.
     pub(crate) async fn test(&self) -> Result<(), StoreError> {
-        match self.send(self.request(Method::GET, "", "", &[]), Body::default()).await {
+        match self.send(self.client.request(Method::GET, "", "", &[]), Body::default()).await {
             Err(error) if !error.has_code("AccessDenied") => Err(error),
             _ => Ok(()),
-        }
-    }
-
-    pub(crate) fn request(
-        &self,
-        method: Method,
-        bucket: &str,
-        key: &str,
-        query: &[(&str, &str)],
-    ) -> Builder {
-        let separator = if query.is_empty() { "" } else { "?" };
-        let (path, query) = (ashlar_sign::path(bucket, key), ashlar_sign::query(query));
-        let request = Builder::new()
-            .method(method)
-            .uri(format!("{}{path}{separator}{query}", self.target.endpoint));
-        if key.starts_with('/') {
-            request.header(ashlar_s3::foreign::EXACT_KEYS, "true")
-        } else {
-            request
         }
     }
 
@@ -145,29 +132,12 @@ impl Store {
         request: Builder,
         body: Body,
     ) -> Result<(HeaderMap, Bytes), StoreError> {
-        let interrupted =
-            |error: &dyn std::fmt::Display| StoreError::Interrupted(error.to_string());
-        let request = request.body(body).map_err(|error| StoreError::Answered {
-            status: StatusCode::BAD_REQUEST,
-            code: "InvalidRequest".to_owned(),
-            message: format!("the request cannot be sent: {error}"),
-        })?;
-        let options = Options::new(RESPONSE_BYTES_MAX)
-            .stall_timeout(Some(STALL_TIMEOUT))
-            .signed(&self.signing);
-        // A repeated write could be overtaken by its first attempt without the sender knowing.
-        let is_read = request.method().is_safe();
-        let options = if is_read { options.repeatable() } else { options };
-        let (head, body) = match Box::pin(self.outbound.send(request, options)).await {
-            Ok(response) => response.into_parts(),
-            Err(OutboundError::Io(error)) => return Err(interrupted(&error)),
-            Err(error) => return Err(StoreError::Unreachable(error)),
-        };
-        let body = body.bytes().await.map_err(|error| interrupted(&error))?;
+        let (head, body) = self.client.send(request, body, LIMITS).await?.into_parts();
+        let body =
+            body.bytes().await.map_err(|error| StoreError::Interrupted(error.to_string()))?;
         let is_xml = body.trim_ascii_start().starts_with(b"<");
         // CompleteMultipartUpload can report an error with the status 200.
-        let error =
-            is_xml.then(|| xml::parse(&body).ok()).flatten().filter(|root| root.name == "Error");
+        let error = is_xml.then(|| documents::error(&body)).flatten();
         if head.status.is_success() && error.is_none() {
             return Ok((head.headers, body));
         }

@@ -58,7 +58,7 @@ impl Connection<'_> {
         let (store, url) = (&self.store, &self.store.target.endpoint);
         let body = Bytes::from(encode(&Request { sender, query }));
         let sending =
-            store.send(store.request(Method::POST, "", "", &[(PARAMETER, "")]), body.into());
+            store.send(store.client.request(Method::POST, "", "", &[(PARAMETER, "")]), body.into());
         let sent = self.auth.host().clock.timeout(timeout, Box::pin(sending)).await;
         let sent = sent.map_err(|_| TimedOut { url: url.clone(), seconds: timeout.as_secs() })?;
         let (headers, body) = sent.with_context(|| format!("the request to {url} failed"))?;

@@ -1,6 +1,6 @@
 //! Corrects stores that do not treat keys as opaque text.
 
-use super::documents::invalid;
+use super::invalid;
 use crate::migration::source::{ListQuery, Listing, Read, Source, SourceError};
 use http::HeaderMap;
 use http::header::{CONTENT_TYPE, ETAG, SERVER};

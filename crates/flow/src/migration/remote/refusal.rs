@@ -1,7 +1,7 @@
 //! Classifies error responses. Only an S3 error code can establish that something is absent.
 
 use crate::migration::source::SourceError;
-use ashlar_s3::xml;
+use crate::s3_client::documents;
 use http::{HeaderMap, StatusCode};
 
 /// MinIO sends this header in error responses to HEAD.
@@ -10,7 +10,7 @@ const TEXT_CHARACTERS_MAX: usize = 300;
 
 pub(super) fn classify(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> SourceError {
     let header = |name: &str| headers.get(name)?.to_str().ok();
-    let xml = xml::parse(body).ok().filter(|root| root.name == "Error");
+    let xml = documents::error(body);
     let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
     let field = |name: &str, header_name: &str| -> String {
         let text = xml.as_ref().and_then(|root| root.raw_text(name));
@@ -50,5 +50,22 @@ pub(super) fn is_unset(error: &SourceError) -> bool {
             lacks_lock || code.contains("NoSuch") || code.ends_with("NotFoundError")
         }
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_s3_error_code_means_absent() {
+        let read = |status, body: &str| classify(status, &HeaderMap::new(), body.as_bytes());
+        let no_key = "<Error><Code>NoSuchKey</Code></Error>";
+        assert_eq!(read(StatusCode::NOT_FOUND, no_key), SourceError::NotFound);
+        assert_ne!(read(StatusCode::BAD_GATEWAY, no_key), SourceError::NotFound);
+        for body in ["", "<html>Not Found</html>", "<Error><Code>NoSuchBucket</Code></Error>"] {
+            let error = read(StatusCode::NOT_FOUND, body);
+            assert!(error != SourceError::NotFound && !is_unset(&error), "{body}");
+        }
     }
 }

@@ -1,6 +1,6 @@
-//! Parses response bodies. An unexpected document is an error, never an empty result.
+//! Parses response bodies and writes request bodies. An unexpected document never counts as an empty list.
 
-use crate::migration::source::{Entry, Listing, Marker, NULL_VERSION, SourceError};
+use super::listing::{Entry, Listing, Marker, NULL_VERSION};
 use ashlar_s3::xml::{self, Element};
 use ashlar_types::Tags;
 use ashlar_types::lock::{LockMode, Retention};
@@ -8,9 +8,18 @@ use percent_encoding::percent_decode_str;
 use std::fmt::Display;
 use std::str::FromStr;
 
-type Parsed<T> = Result<T, SourceError>;
+type Parsed<T> = Result<T, InvalidDocument>;
 
-pub(super) fn buckets(bytes: &[u8]) -> Parsed<Vec<String>> {
+/// Why a response body cannot be used.
+#[derive(Debug)]
+pub(crate) struct InvalidDocument(pub(crate) String);
+
+/// The root element, if the body is an S3 error document.
+pub(crate) fn error(bytes: &[u8]) -> Option<Element> {
+    root(bytes, &["Error"]).ok()
+}
+
+pub(crate) fn buckets(bytes: &[u8]) -> Parsed<Vec<String>> {
     let root = root(bytes, &["ListAllMyBucketsResult"])?;
     if nonempty(&root, "ContinuationToken").is_some() {
         return Err(invalid("the list of buckets is incomplete"));
@@ -19,21 +28,45 @@ pub(super) fn buckets(bytes: &[u8]) -> Parsed<Vec<String>> {
     buckets.map(|bucket| field(bucket, "Name")).collect()
 }
 
-pub(super) fn uploads(bytes: &[u8]) -> Parsed<Vec<String>> {
+pub(crate) fn uploads(bytes: &[u8]) -> Parsed<Vec<String>> {
     let root = root(bytes, &["ListMultipartUploadsResult"])?;
     children(&root, "Upload").map(|upload| key(upload, "Key", is_encoded(&root))).collect()
 }
 
+/// The id in the response to CreateMultipartUpload.
+pub(crate) fn upload_id(bytes: &[u8]) -> Option<String> {
+    xml::parse(bytes).ok()?.raw_text("UploadId").map(str::to_owned)
+}
+
+/// The body of CompleteMultipartUpload, for parts that are numbered from 1.
+pub(crate) fn complete_upload(etags: &[String]) -> String {
+    let mut parts = String::new();
+    for (number, etag) in (1..).zip(etags) {
+        let etag = etag.replace('&', "&amp;").replace('<', "&lt;");
+        parts += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
+    }
+    format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>")
+}
+
 /// Some stores ignore a query parameter that they do not know, and list the bucket.
-pub(super) fn is_object_listing(bytes: &[u8]) -> bool {
+pub(crate) fn is_object_listing(bytes: &[u8]) -> bool {
     root(bytes, &["ListBucketResult"]).is_ok()
 }
 
-pub(super) fn has_versions(bytes: &[u8]) -> Parsed<bool> {
+pub(crate) fn has_versions(bytes: &[u8]) -> Parsed<bool> {
     Ok(nonempty(&root(bytes, &["VersioningConfiguration"])?, "Status").is_some())
 }
 
-pub(super) fn versions(bytes: &[u8], previous: Option<&Marker>) -> Parsed<Listing> {
+/// MinIO can exclude keys from versioning.
+pub(crate) fn is_fully_versioned(document: &[u8]) -> bool {
+    xml::parse(document).is_ok_and(|root| {
+        root.raw_text("Status") == Some("Enabled")
+            && root.raw_text("ExcludeFolders") != Some("true")
+            && root.children.iter().all(|child| child.name != "ExcludedPrefixes")
+    })
+}
+
+pub(crate) fn versions(bytes: &[u8], previous: Option<&Marker>) -> Parsed<Listing> {
     let root = root(bytes, &["ListVersionsResult"])?;
     listing(&root, previous, || {
         let key = key(&root, "NextKeyMarker", is_encoded(&root))?;
@@ -41,7 +74,7 @@ pub(super) fn versions(bytes: &[u8], previous: Option<&Marker>) -> Parsed<Listin
     })
 }
 
-pub(super) fn objects(bytes: &[u8], previous: Option<&Marker>) -> Parsed<Listing> {
+pub(crate) fn objects(bytes: &[u8], previous: Option<&Marker>) -> Parsed<Listing> {
     let root = root(bytes, &["ListBucketResult"])?;
     listing(&root, previous, || {
         Ok(Marker { key: field(&root, "NextContinuationToken")?, version: None })
@@ -84,13 +117,13 @@ fn entry(element: &Element, is_encoded: bool) -> Parsed<Entry> {
     })
 }
 
-pub(super) fn tags(bytes: &[u8]) -> Parsed<Tags> {
+pub(crate) fn tags(bytes: &[u8]) -> Parsed<Tags> {
     let root = root(bytes, &["Tagging"])?;
     let tags = children(&root, "TagSet").flat_map(|set| children(set, "Tag"));
     tags.map(|tag| Ok((field(tag, "Key")?, nonempty(tag, "Value").unwrap_or_default()))).collect()
 }
 
-pub(super) fn retention(bytes: &[u8]) -> Parsed<Option<Retention>> {
+pub(crate) fn retention(bytes: &[u8]) -> Parsed<Option<Retention>> {
     let root = root(bytes, &["Retention", "ObjectLockRetention"])?;
     let mode = match nonempty(&root, "Mode").as_deref() {
         None => return Ok(None),
@@ -101,7 +134,7 @@ pub(super) fn retention(bytes: &[u8]) -> Parsed<Option<Retention>> {
     Ok(Some(Retention { mode, until_ms: time_ms(&root, "RetainUntilDate")? }))
 }
 
-pub(super) fn legal_hold(bytes: &[u8]) -> Parsed<Option<bool>> {
+pub(crate) fn legal_hold(bytes: &[u8]) -> Parsed<Option<bool>> {
     match nonempty(&root(bytes, &["LegalHold", "ObjectLockLegalHold"])?, "Status").as_deref() {
         None => Ok(None),
         Some(status @ ("ON" | "OFF")) => Ok(Some(status == "ON")),
@@ -110,7 +143,7 @@ pub(super) fn legal_hold(bytes: &[u8]) -> Parsed<Option<bool>> {
 }
 
 /// `size` replaced `quota` in 2023. Zero means that there is no limit.
-pub(super) fn quota(bytes: &[u8]) -> Parsed<Option<u64>> {
+pub(crate) fn quota(bytes: &[u8]) -> Parsed<Option<u64>> {
     let json: serde_json::Value = serde_json::from_slice(bytes).map_err(invalid)?;
     match ["size", "quota"].map(|name| json[name].as_u64()) {
         [None, None] => Err(invalid("the quota has no size")),
@@ -118,13 +151,13 @@ pub(super) fn quota(bytes: &[u8]) -> Parsed<Option<u64>> {
     }
 }
 
-pub(super) fn deployment_id(bytes: &[u8]) -> Option<String> {
+pub(crate) fn deployment_id(bytes: &[u8]) -> Option<String> {
     let json: serde_json::Value = serde_json::from_slice(bytes).ok()?;
     json["deploymentID"].as_str().filter(|id| (1..=64).contains(&id.len())).map(str::to_owned)
 }
 
-pub(super) fn invalid(reason: impl Display) -> SourceError {
-    SourceError::Invalid(reason.to_string())
+fn invalid(reason: impl Display) -> InvalidDocument {
+    InvalidDocument(reason.to_string())
 }
 
 fn root(bytes: &[u8], names: &[&str]) -> Parsed<Element> {
