@@ -10,6 +10,7 @@ pub mod history;
 pub mod inventory;
 mod limiter;
 pub mod migration;
+mod multipart;
 pub mod notify;
 pub mod replicate;
 mod s3_client;

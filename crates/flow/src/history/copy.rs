@@ -5,6 +5,7 @@
 
 use super::restore::Context;
 use super::uploads::new_upload_id;
+use crate::multipart::{self, Recovery::Restart, Step};
 use ashlar_client::{ContentName, Failure, OpenRead};
 use ashlar_gateway::migration::Staged;
 use ashlar_host::Shutdown;
@@ -21,7 +22,8 @@ use ashlar_types::{
     ObjectRecord, Put, PutPart, QueryRefusal, RangeOp, RangeQuery, Refusal, Span, UploadId,
     UploadRecord, WriteCondition, bug,
 };
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _, TryStreamExt as _};
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Semaphore;
 
@@ -237,23 +239,30 @@ impl Copier<'_> {
     ) -> Result<(), KeyError> {
         let (client, bucket_epoch) = (&self.context.client, self.target.row.epoch);
         let upload = new_upload_id(&self.context.host, self.restore_id);
-        let copying = async {
-            let opened = UploadRecord {
-                generation: Generation(0),
-                created_ms: client.write_time_ms(),
-                description: record.description.clone(),
-                checksum: None,
-            };
-            let create = CreateUpload { at: at.clone(), bucket_epoch, upload, record: opened };
-            self.execute(at, RangeOp::create_upload(create, attributes)).await?;
-            let mut parts = Vec::with_capacity(record.parts.len());
-            for part in &record.parts {
-                let is_first = parts.is_empty();
-                parts.push((
-                    part.clone(),
-                    self.copy_part(key, at, upload, part.number, is_first).await?,
-                ));
-            }
+        let abort = || {
+            let abort = RangeOp::AbortUpload(AbortUpload { at: at.clone(), bucket_epoch, upload });
+            self.execute(at, abort).inspect_err(|error| {
+                tracing::debug!(bucket = %self.target.name, %error, "cannot abort the upload of a restore");
+            })
+        };
+        let opened = UploadRecord {
+            generation: Generation(0),
+            created_ms: client.write_time_ms(),
+            description: record.description.clone(),
+            checksum: None,
+        };
+        let create = CreateUpload { at: at.clone(), bucket_epoch, upload, record: opened };
+        if let Err(error) = self.execute(at, RangeOp::create_upload(create, attributes)).await {
+            // The outcome may be unknown, so the upload may exist.
+            abort().await.unwrap_or_default();
+            return Err(error);
+        }
+        let copy_part = |index: usize| {
+            let part = &record.parts[index];
+            let copy = self.copy_part(key, at, upload, part.number, index == 0);
+            copy.map_ok(move |id| Step::<_, Infallible>::Done((part.clone(), id)))
+        };
+        let complete = |parts| {
             let complete = CompleteUpload {
                 at: at.clone(),
                 bucket_epoch,
@@ -266,16 +275,9 @@ impl Copier<'_> {
                 checksums: record.checksums.clone(),
                 token: None,
             };
-            self.execute(at, RangeOp::CompleteUpload(Box::new(complete))).await
+            self.execute(at, RangeOp::CompleteUpload(Box::new(complete))).map_ok(Step::Done)
         };
-        let result = copying.await;
-        if result.is_err() {
-            let abort = RangeOp::AbortUpload(AbortUpload { at: at.clone(), bucket_epoch, upload });
-            if let Err(error) = self.execute(at, abort).await {
-                tracing::debug!(bucket = %self.target.name, %error, "cannot abort the upload of a restore");
-            }
-        }
-        result
+        multipart::copy(Restart, record.parts.len(), 1, copy_part, complete, abort).await.map(drop)
     }
 
     /// Returns the id of the new content. The first part reserves the object in the account's quota.

@@ -1,17 +1,18 @@
 //! Mirrors current objects to another kind of S3 store, through its ordinary operations.
 
 use super::store::{Store, StoreError};
-use super::transfer::{Error, Outcome, PARTS_AT_ONCE, Route, collect, is_large, key_of};
+use super::transfer::{Error, Gone, Outcome, PARTS_AT_ONCE, Route, collect, is_large, key_of};
+use crate::multipart::{self, Recovery::Restart, Step};
 use crate::s3_client::documents;
 use ashlar_outbound::Body;
 use ashlar_s3::replica::{mirror_headers, tagging_document};
 use ashlar_types::encryption::Scheme;
 use ashlar_types::replication::{ItemState, Lane, QueueEntry, ReplicaObject, ReplicaVersion};
-use ashlar_types::{AttributeKind, PartSummary, Span, bug};
+use ashlar_types::{AttributeKind, Span, bug};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use http::header::{CONTENT_LENGTH, ETAG, LAST_MODIFIED};
 use http::request::Builder;
 use http::{HeaderMap, Method, StatusCode};
@@ -245,7 +246,7 @@ impl Mirror<'_> {
         Ok(self.store.send(request, body.into()).await?.1)
     }
 
-    /// Streams a span of this size, and returns the store's ETag; `None` if the object is gone.
+    /// Streams a span of this size, and returns the store's ETag.
     ///
     /// A signature does not cover a streamed body, so the span is read once before, for its digest.
     async fn stream(
@@ -253,18 +254,22 @@ impl Mirror<'_> {
         current: Current<'_>,
         request: Builder,
         (span, size): (Span, u64),
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<Step<String, Gone>, Error> {
         let Current { key, version, .. } = current;
         let _admitted = self.store.admit(size).await;
-        let Some(found) = self.route.open(key, version, span).await? else { return Ok(None) };
+        let Some(found) = self.route.open(key, version, span).await? else {
+            return Ok(Step::Abandoned(Gone));
+        };
         let md5 = found
             .content
             .try_fold(Md5::new(), |md5, piece| async move { Ok(md5.chain_update(piece)) })
             .await?;
         let request = request.header("content-md5", STANDARD.encode(md5.finalize()));
-        let Some(found) = self.route.open(key, version, span).await? else { return Ok(None) };
+        let Some(found) = self.route.open(key, version, span).await? else {
+            return Ok(Step::Abandoned(Gone));
+        };
         match self.store.send(request, self.store.paced(size, found.content)).await {
-            Ok((headers, _)) => Ok(Some(
+            Ok((headers, _)) => Ok(Step::Done(
                 headers.get(ETAG).and_then(|it| it.to_str().ok()).unwrap_or_default().to_owned(),
             )),
             // The cause may be this object, which must not hold up the others.
@@ -278,50 +283,34 @@ impl Mirror<'_> {
         else {
             return Ok(());
         };
-        let parts = found.record.parts;
+        let parts = &found.record.parts;
         let (_, body) = self
             .store
             .send(self.new_object(Method::POST, current, &[("uploads", "")]), Body::default())
             .await?;
         let upload = documents::upload_id(&body)
             .ok_or_else(|| Error::Failed("the target returned no upload id".to_owned()))?;
-        let completed = self.complete(current, &upload, &parts).await;
-        if !matches!(completed, Ok(true)) {
-            let abort = self.request(Method::DELETE, current.key, &[("uploadId", &upload)]);
-            if let Err(error) = self.store.send(abort, Body::default()).await {
+        let (key, upload) = (current.key, upload.as_str());
+        let send_part = move |index: usize| {
+            let query = [("partNumber", &*(index + 1).to_string()), ("uploadId", upload)];
+            let span = (Span::Part(parts[index].number), parts[index].size);
+            self.stream(current, self.request(Method::PUT, key, &query), span)
+        };
+        let copy_part = |index| self.route.with_retries(move || send_part(index));
+        let complete = |etags: Vec<String>| {
+            let request = self.request(Method::POST, key, &[("uploadId", upload)]);
+            self.send_bytes(request, documents::complete_upload(&etags).into()).map_ok(Step::Done)
+        };
+        let abort = || async move {
+            let request = self.request(Method::DELETE, key, &[("uploadId", upload)]);
+            if let Err(error) = self.store.send(request, Body::default()).await {
                 tracing::debug!(%error, "an upload to a mirror was left open");
             }
-        }
-        completed.map(drop)
-    }
-
-    /// Returns `false` if the object is gone.
-    async fn complete(
-        &self,
-        current: Current<'_>,
-        upload: &str,
-        parts: &[PartSummary],
-    ) -> Result<bool, Error> {
-        let send = |number: usize, part: &PartSummary| {
-            let query = [("partNumber", &*number.to_string()), ("uploadId", upload)];
-            self.stream(
-                current,
-                self.request(Method::PUT, current.key, &query),
-                (Span::Part(part.number), part.size),
-            )
+            Ok(())
         };
-        let sending = (1..)
-            .zip(parts)
-            .map(|(number, part)| self.route.with_retries(move || send(number, part)));
-        let mut sent = stream::iter(Vec::from_iter(sending)).buffered(PARTS_AT_ONCE);
-        let mut etags = Vec::new();
-        while let Some(etag) = sent.try_next().await? {
-            let Some(etag) = etag else { return Ok(false) };
-            etags.push(etag);
-        }
-        let document = documents::complete_upload(&etags);
-        let request = self.request(Method::POST, current.key, &[("uploadId", upload)]);
-        self.send_bytes(request, document.into()).await.map(|_| true)
+        multipart::copy(Restart, parts.len(), PARTS_AT_ONCE, copy_part, complete, abort)
+            .await
+            .map(drop)
     }
 }
 

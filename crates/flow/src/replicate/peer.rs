@@ -1,7 +1,8 @@
 //! Sends versions and tombstones to a bucket in an ashlar cluster.
 
 use super::store::{Store, StoreError};
-use super::transfer::{Error, Outcome, PARTS_AT_ONCE, Route, collect, key_of};
+use super::transfer::{Error, Gone, Outcome, PARTS_AT_ONCE, Route, collect, key_of};
+use crate::multipart::{self, Recovery::Resume, Step};
 use ashlar_outbound::Body;
 use ashlar_s3::Found;
 use ashlar_s3::replica::{
@@ -13,10 +14,10 @@ use ashlar_types::lock::{LockMode, Retention};
 use ashlar_types::replication::{ItemState, QueueEntry, ReplicaVersion};
 use ashlar_types::{
     Attribute, AttributeChange, AttributeKind, Generation, PartSummary, STANDARD_CLASS, Span,
-    UploadId, decode,
+    decode,
 };
 use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::TryFutureExt as _;
 use http::Method;
 use http::header::CONTENT_TYPE;
 
@@ -233,48 +234,40 @@ impl<'a> Peer<'a> {
             other => return done(other).and_then(|()| Err(unexpected())),
         };
         parts.retain(|part| !stored.contains(&part.number));
-        let sending: Vec<_> = parts
-            .iter()
-            .map(|part| self.route.with_retries(move || self.send_part(key, version, upload, part)))
-            .collect();
-        let exists = stream::iter(sending)
-            .buffer_unordered(PARTS_AT_ONCE)
-            .try_all(|exists| async move { exists })
-            .await?;
-        let action =
-            if exists { Action::Complete(upload, outgoing) } else { Action::Abort(upload) };
-        done(self.post_one(key, action).await?)
+        let send_part = |index: usize| {
+            let PartSummary { number, size, checksum } = &parts[index];
+            let action = move |_: &Found| Action::Part(upload, *number, checksum.clone());
+            self.stream(key, version, (Span::Part(*number), *size), action)
+        };
+        let copy_part = |index| self.route.with_retries(move || send_part(index));
+        let end = |action| async move { done(self.post_one(key, action).await?) };
+        let complete = |_| end(Action::Complete(upload, outgoing)).map_ok(Step::Done);
+        let abort = || end(Action::Abort(upload));
+        multipart::copy(Resume, parts.len(), PARTS_AT_ONCE, copy_part, complete, abort)
+            .await
+            .map(drop)
     }
 
-    async fn send_part(
-        &self,
-        key: &str,
-        version: &ReplicaVersion,
-        upload: UploadId,
-        part: &PartSummary,
-    ) -> Result<bool, Error> {
-        let action = |_: &Found| Action::Part(upload, part.number, part.checksum.clone());
-        self.stream(key, version, (Span::Part(part.number), part.size), action).await
-    }
-
-    /// Streams a span of this size in a request of its own. Returns `false` if the version is gone.
+    /// Streams a span of this size in a request of its own.
     async fn stream(
         &self,
         key: &str,
         version: &ReplicaVersion,
         (span, size): (Span, u64),
         action: impl FnOnce(&Found) -> Action,
-    ) -> Result<bool, Error> {
+    ) -> Result<Step<(), Gone>, Error> {
         let is_ciphertext =
             version.attributes.encryption().is_some_and(|it| it.scheme == Scheme::Customer);
         let length = if is_ciphertext { version.attributes.stored_length(size) } else { size };
         let _admitted = self.store.admit(length).await;
-        let Some(found) = self.route.open(key, version, span).await? else { return Ok(false) };
+        let Some(found) = self.route.open(key, version, span).await? else {
+            return Ok(Step::Abandoned(Gone));
+        };
         let (total, frame) =
             streamed_frame(&self.message(key, action(&found)), length, found.content);
         let replies = self.post(self.store.paced(total, frame)).await;
         let replies = replies.map_err(|error| Error::Failed(error.to_string()))?;
-        done(replies.into_iter().next().ok_or_else(unexpected)?).map(|()| true)
+        done(replies.into_iter().next().ok_or_else(unexpected)?).map(Step::Done)
     }
 
     /// `found` has the decrypted checksums.

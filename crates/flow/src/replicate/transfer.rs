@@ -50,6 +50,9 @@ pub(super) enum Error {
 
 pub(super) type Outcome = Result<(), Error>;
 
+/// The version was deleted or replaced during its transfer.
+pub(super) struct Gone;
+
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         let text = format!("cannot read the object: {failure}");

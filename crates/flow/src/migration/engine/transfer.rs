@@ -8,6 +8,7 @@ use super::error::{EngineError, Result, retry};
 use super::layout::{Layout, kept_etag};
 use super::progress::ETAG_CHANGED;
 use crate::migration::source::{Body, Entry, Read, SourceError};
+use crate::multipart::{self, Recovery::Restart, Step};
 use ashlar_gateway::migration::Staged;
 use ashlar_s3::import::ForeignObject;
 use ashlar_s3::{Code, Failure};
@@ -19,7 +20,7 @@ use ashlar_types::{
     Etag, Generation, KeyPoint, ObjectId, PartSummary, Put, PutPart, RangeOp, SettingKind,
     UploadId, UploadRecord, WriteCondition, bug,
 };
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use md5::{Digest as _, Md5};
 use std::sync::{Arc, OnceLock};
 
@@ -94,12 +95,8 @@ pub(super) struct Transfer<'a> {
     pub(super) id: Option<Attribute>,
 }
 
-enum Attempt {
-    /// Lists the properties that were lost.
-    Committed(Vec<String>),
-    /// Holds the digest of what was received.
-    Unverified(Etag),
-}
+/// A committed attempt lists the properties that were lost. An unverified one is abandoned with the digest of what was received.
+type Attempt = Step<Vec<String>, Etag>;
 
 struct Part {
     summary: PartSummary,
@@ -118,16 +115,16 @@ impl Transfer<'_> {
                 None => retry(&self.context.engine.host, || self.copy_whole(previous)).await?,
             };
             match attempt {
-                Attempt::Committed(losses) => return Ok(losses),
+                Step::Done(losses) => return Ok(losses),
                 // One corrupt object must not prevent the other keys from being settled.
-                Attempt::Unverified(digest)
+                Step::Abandoned(digest)
                     if previous == Some(digest) && self.guard.mode.phase == Phase::Switched =>
                 {
                     let reason =
                         "the source returns content that does not match its ETag or checksum";
                     return Err(EngineError::Uncopyable(reason.to_owned()));
                 }
-                Attempt::Unverified(digest) => previous = Some(digest),
+                Step::Abandoned(digest) => previous = Some(digest),
             }
         }
         Err(EngineError::Damaged(self.entry.key.clone()))
@@ -142,32 +139,29 @@ impl Transfer<'_> {
         let staged = self.stage(&object, body, entry.size, 0).await?;
         let digest = Etag { md5: staged.md5, parts: 0 };
         let is_opaque = object.kms_key.is_some() || kept_etag(entry).is_none();
-        if !self.is_intact(
-            &object,
-            digest,
-            staged.checksum.as_ref(),
-            previous.filter(|_| is_opaque),
-        ) {
-            return Ok(Attempt::Unverified(digest));
+        let (expected, checksum) = (object.checksum.as_ref(), staged.checksum.as_ref());
+        if !self.is_intact(expected, digest, checksum, previous.filter(|_| is_opaque)) {
+            return Ok(Step::Abandoned(digest));
         }
         let attributes = self.attributes(&object).await?;
+        let mut losses = std::mem::take(&mut object.losses);
         let put = Put {
             at: guard.at.clone(),
             bucket_epoch: context.bucket.row.epoch,
             condition: WriteCondition::Always,
             object: ObjectId(self.random()),
             modified_ms: entry.modified_ms,
-            etag: self.etag(&mut object, digest),
+            etag: self.etag(&object, digest, &mut losses),
             checksums: Vec::from_iter(object.stored_checksum(staged.checksum.clone())),
             description: object.description,
             content: staged.content.clone(),
             token: None,
         };
-        self.record_losses(&object.losses).await?;
+        self.record_losses(&losses).await?;
         context
             .commit(guard, ImportAction::Object(Box::new(put), attributes), Some(staged))
             .await?;
-        Ok(Attempt::Committed(object.losses))
+        Ok(Step::Done(losses))
     }
 
     async fn copy_multipart(&self, layout: &Layout, previous: Option<Etag>) -> Result<Attempt> {
@@ -189,39 +183,48 @@ impl Transfer<'_> {
         };
         let create = ImportAction::CreateUpload(Box::new(create), self.attributes(&object).await?);
         context.commit(guard, create, None).await?;
-        let attempt = self.fill_upload(object, upload, layout, previous).await;
-        if !matches!(attempt, Ok(Attempt::Committed(_)))
-            && let Err(error) = context.commit(guard, ImportAction::AbortUpload(upload), None).await
-        {
-            tracing::debug!(target: "ashlar_flow::engine::transfer", %error, "a staged upload is left to the next import of its key");
+        let (object, mut parts, mut offset) = (&object, Vec::new(), 0);
+        for (number, &size) in (1..).zip(&layout.sizes) {
+            parts.push((number, offset, size));
+            offset += size;
         }
-        attempt
+        let copy_part = |index: usize| {
+            let (number, offset, size) = parts[index];
+            let copy = move || self.copy_part(object, upload, number, offset, size);
+            retry(&context.engine.host, copy).map_ok(Step::Done)
+        };
+        let complete = |parts| self.complete(object, upload, layout, previous, parts);
+        let abort = || {
+            context.commit(guard, ImportAction::AbortUpload(upload), None).inspect_err(|error| {
+                tracing::debug!(target: "ashlar_flow::engine::transfer", %error, "a staged upload is left to the next import of its key");
+            })
+        };
+        multipart::copy(Restart, parts.len(), CONCURRENT_PARTS, copy_part, complete, abort).await
     }
 
-    async fn fill_upload(
+    async fn complete(
         &self,
-        mut object: ForeignObject,
+        object: &ForeignObject,
         upload: UploadId,
         layout: &Layout,
         previous: Option<Etag>,
+        parts: Vec<Part>,
     ) -> Result<Attempt> {
         let Self { context, entry, guard, .. } = *self;
-        let parts = self.copy_parts(&object, upload, layout).await?;
         let md5 = parts.iter().fold(Md5::new(), |md5, part| md5.chain_update(part.md5));
         let count = parts.last().map_or(0, |part| part.summary.number);
         let digest = Etag { md5: md5.finalize().into(), parts: count.into() };
         let summaries: Vec<_> = parts.iter().map(|part| part.summary.clone()).collect();
         let checksum = object.checksum_of(&summaries);
+        let (mut expected, mut losses) = (object.checksum.as_ref(), object.losses.clone());
         if !layout.is_exact && kept_etag(entry) != Some(digest) {
-            object.checksum.take_if(|it| it.kind == ChecksumType::Composite || checksum.is_none());
-            object
-                .losses
-                .push("the source does not report its part sizes, so they may differ".to_owned());
+            expected.take_if(|it| it.kind == ChecksumType::Composite || checksum.is_none());
+            losses.push("the source does not report its part sizes, so they may differ".to_owned());
         }
         // Where MinIO has not computed an MD5 digest, it makes up an ETag that ends in `-1`.
         let is_opaque = object.is_encrypted || !layout.is_exact || count == 1;
-        if !self.is_intact(&object, digest, checksum.as_ref(), previous.filter(|_| is_opaque)) {
-            return Ok(Attempt::Unverified(digest));
+        if !self.is_intact(expected, digest, checksum.as_ref(), previous.filter(|_| is_opaque)) {
+            return Ok(Step::Abandoned(digest));
         }
         let stored = |Part { summary, id, .. }| {
             (PartSummary { checksum: object.stored_checksum(summary.checksum), ..summary }, id)
@@ -234,29 +237,14 @@ impl Transfer<'_> {
             object: ObjectId(self.random()),
             modified_ms: entry.modified_ms,
             parts: parts.into_iter().map(stored).collect(),
-            etag: self.etag(&mut object, digest),
+            etag: self.etag(object, digest, &mut losses),
             checksums: Vec::from_iter(object.stored_checksum(checksum)),
             token: None,
         };
-        self.record_losses(&object.losses).await?;
+        self.record_losses(&losses).await?;
         let complete = ImportAction::CompleteUpload(Box::new(complete));
         retry(&context.engine.host, || context.commit(guard, complete.clone(), None)).await?;
-        Ok(Attempt::Committed(object.losses))
-    }
-
-    async fn copy_parts(
-        &self,
-        object: &ForeignObject,
-        upload: UploadId,
-        layout: &Layout,
-    ) -> Result<Vec<Part>> {
-        let (mut copies, mut offset) = (Vec::new(), 0);
-        for (number, &size) in (1..).zip(&layout.sizes) {
-            let copy = move || self.copy_part(object, upload, number, offset, size);
-            copies.push(retry(&self.context.engine.host, copy));
-            offset += size;
-        }
-        stream::iter(copies).buffered(CONCURRENT_PARTS).try_collect().await
+        Ok(Step::Done(losses))
     }
 
     async fn copy_part(
@@ -333,21 +321,21 @@ impl Transfer<'_> {
     /// `earlier` is the digest of another transfer, if agreement with that is sufficient.
     fn is_intact(
         &self,
-        object: &ForeignObject,
+        expected: Option<&Checksum>,
         digest: Etag,
         checksum: Option<&Checksum>,
         earlier: Option<Etag>,
     ) -> bool {
         kept_etag(self.entry) == Some(digest)
-            || match &object.checksum {
+            || match expected {
                 Some(expected) => checksum == Some(expected),
                 None => earlier == Some(digest),
             }
     }
 
-    fn etag(&self, object: &mut ForeignObject, digest: Etag) -> Etag {
+    fn etag(&self, object: &ForeignObject, digest: Etag, losses: &mut Vec<String>) -> Etag {
         kept_etag(self.entry).unwrap_or_else(|| {
-            object.losses.push(ETAG_CHANGED.to_owned());
+            losses.push(ETAG_CHANGED.to_owned());
             Etag { md5: object.stored_md5(digest.md5), ..digest }
         })
     }
