@@ -1,6 +1,7 @@
 //! The command line: one module per noun, and the helpers that they share.
 
 mod account;
+mod backup;
 mod bucket;
 mod cluster;
 mod demo;
@@ -15,12 +16,14 @@ mod job;
 mod key;
 mod kms;
 mod lifecycle;
+mod location;
 mod master_key;
 mod meta;
 mod migrate;
 mod node;
 mod notification_target;
 mod output;
+pub(crate) mod parser;
 mod path;
 mod policy;
 mod prompt;
@@ -44,7 +47,7 @@ mod when;
 use crate::logging::LogFormat;
 use anyhow::Result;
 use ashlar_host::Host;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use std::io::Write;
 
 /// An S3-compatible object store for people who run their own storage.
@@ -53,6 +56,7 @@ use std::io::Write;
 pub(crate) struct Cli {
     /// Log format. Set ASHLAR_LOG to choose the log level, for example ASHLAR_LOG=debug.
     #[arg(long, global = true, value_enum, default_value = "text", env = "ASHLAR_LOG_FORMAT")]
+    #[arg(display_order = 901)]
     pub(crate) log_format: LogFormat,
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -72,7 +76,7 @@ pub(crate) enum Command {
     Watch(watch::WatchArgs),
     /// Find objects by name, size, time, content type, metadata and tags.
     Find(Box<find::FindArgs>),
-    /// List a bucket's inventories, and write a report now.
+    /// List and run the inventory reports of a bucket.
     Inventory(inventory::InventoryArgs),
     /// Print a one-time token that lets a new node join the cluster.
     Token(token::TokenArgs),
@@ -82,7 +86,7 @@ pub(crate) enum Command {
     Disk(disk::DiskArgs),
     /// List, split, merge and move metadata ranges.
     Range(range::RangeArgs),
-    /// Show bucket usage, and set quotas, erasure-coding profiles and change feeds.
+    /// Restore buckets from their history or snapshots; manage usage, quotas and erasure coding.
     Bucket(bucket::BucketArgs),
     /// Map S3 storage classes to erasure-coding profiles.
     StorageClass(storage_class::StorageClassArgs),
@@ -106,18 +110,24 @@ pub(crate) enum Command {
     MasterKey(master_key::MasterKeyArgs),
     /// List, pause and resume background jobs.
     Job(job::JobArgs),
-    /// Move buckets and users here from MinIO or another S3 store.
+    /// Import buckets and users from MinIO or another S3 store.
     Migrate(migrate::MigrateArgs),
     /// Preview lifecycle rules.
     Lifecycle(lifecycle::LifecycleArgs),
     /// Verify metadata replicas and show metadata versions.
     Meta(meta::MetaArgs),
-    /// Audit data, report fault tolerance, and back up or restore metadata.
+    /// Audit data, report fault tolerance and lost objects, and rotate cluster keys.
     Cluster(cluster::ClusterArgs),
+    /// Save, verify and restore metadata backups. They contain no object data.
+    ///
+    /// To protect objects against deletion and overwriting, use `ashlar bucket history` and `ashlar bucket snapshot`.
+    Backup(backup::BackupArgs),
     /// Rebuild lost metadata from the replicas and archives on the surviving disks.
     ///
     /// Stop all nodes first. The command shows the newest source of each range and what may be lost, and asks before it changes
     /// anything. It keeps the metadata that it replaces, and can be interrupted and repeated.
+    ///
+    /// To get deleted or overwritten objects back, use `ashlar bucket restore` instead.
     Recover(recover::RecoverArgs),
     /// Print a shell completion script.
     ///
@@ -130,7 +140,7 @@ pub(crate) enum Command {
 
 fn completions(shell: clap_complete::Shell) -> Result<()> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "ashlar", &mut script);
+    clap_complete::generate(shell, &mut parser::command(), "ashlar", &mut script);
     Ok(std::io::stdout().write_all(&script)?)
 }
 
@@ -165,6 +175,7 @@ pub(crate) async fn run(command: Command) -> Result<()> {
         Command::Meta(args) => meta::run(host, args).await,
         Command::Migrate(args) => migrate::run(host, args).await,
         Command::Recover(args) => recover::run(host, args).await,
+        Command::Backup(args) => Box::pin(backup::run(&host, &args.ask, args.verb)).await,
         Command::Cluster(args) => cluster::run(host, args).await,
     }
 }

@@ -1,4 +1,4 @@
-//! `ashlar server | demo | token | node | disk | range | bucket | job | meta | cluster`: the command line.
+//! The `ashlar` executable: parses the command line and runs the command.
 #![expect(clippy::print_stdout, reason = "a command-line tool answers on standard output")]
 
 mod cli;
@@ -9,7 +9,6 @@ mod traces;
 
 use anyhow::{Context, Result};
 use ashlar::process;
-use clap::Parser;
 use cli::{Cli, run};
 use logging::log_to_stderr;
 use std::io::Write;
@@ -20,7 +19,8 @@ use std::time::Duration;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    match execute(Cli::parse()) {
+    let cli = cli::parser::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    match execute(cli) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // If standard error cannot be written, the exit status still reports the failure.

@@ -25,7 +25,6 @@ pub(crate) struct AccountArgs {
 #[derive(Debug, Subcommand)]
 enum AccountCommand {
     /// List accounts and their limits.
-    #[command(alias = "list")]
     Ls,
     /// Create an account and print its root key.
     Create {
@@ -48,12 +47,11 @@ enum AccountCommand {
     Quota(quota::QuotaArgs),
     /// Show stored bytes, requests and traffic, for chargeback.
     Usage(usage::UsageArgs),
-    /// Refuse all of an account's credentials. Its data stays.
+    /// Disable all credentials of an account. Its data is kept.
     Disable(Which),
-    /// Accept an account's credentials again.
+    /// Enable a disabled account.
     Enable(Which),
     /// Delete a disabled account that has no buckets, users, groups, roles or policies.
-    #[command(alias = "delete")]
     Rm(Which),
 }
 

@@ -37,7 +37,7 @@ enum BucketVerb {
     Ls,
     /// Limit the size of a bucket. Existing objects are kept.
     Quota {
-        /// Bucket name.
+        /// Bucket name, or s3://NAME.
         bucket: String,
         /// A size such as 10GiB or 500MB, or `none` to remove the quota. K, M, G, T and P alone are powers of 1024.
         size: String,
@@ -46,7 +46,7 @@ enum BucketVerb {
     ///
     /// New objects use a new profile immediately. Existing objects are re-encoded in the background.
     Profile {
-        /// Bucket name.
+        /// Bucket name, or s3://NAME.
         bucket: String,
         /// Data and parity shard counts such as 8+3, or `default`. Omit to show the current profile.
         profile: Option<String>,
@@ -64,18 +64,18 @@ enum BucketVerb {
     Feed(feed::FeedArgs),
     /// Show or set how long a bucket keeps overwritten and deleted objects.
     ///
-    /// Applications see no change. The history counts towards quotas.
+    /// S3 clients see no difference. The history counts towards quotas.
     History(history::HistoryArgs),
     /// Show what changed in a bucket, when and by whom, oldest first. With --json, print one object per line.
     ///
-    /// The column BEFORE has the time to pass to --at for the state just before a change.
+    /// To undo a change, pass the time in its BEFORE column to `bucket restore --at`.
     Log(log::LogArgs),
     /// Take, list, compare, remove and schedule snapshots of a bucket.
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotVerb),
     /// Return a bucket, or some of its keys, to a snapshot or a past time.
     ///
-    /// The restore runs in the cluster and continues after Ctrl-C. It first takes a snapshot, with which it can be undone.
+    /// The restore runs in the cluster and continues after Ctrl-C. It takes a snapshot first, so it can be undone.
     Restore(restore::RestoreArgs),
     /// List, set or remove the transforms of a bucket, which `GET ?transform=NAME` applies.
     Transform(transform::TransformArgs),

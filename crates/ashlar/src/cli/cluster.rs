@@ -2,11 +2,11 @@
 
 mod access;
 mod lost;
-mod snapshot;
 
-use crate::cli::cluster::snapshot::SnapshotVerb;
+use crate::cli::backup::{self, BackupVerb};
 use crate::cli::output;
 use crate::cli::output::verified::Verified;
+use crate::cli::prompt::Confirmation;
 use crate::cli::target::{AskArgs, member};
 use anyhow::Result;
 use ashlar_host::Host;
@@ -46,32 +46,34 @@ enum ClusterVerb {
     /// The command scans the metadata and checks the disks. A version that an offline or failed disk may bring back is
     /// unreachable: it is only counted, and never accepted.
     Lost(lost::LostArgs),
-    /// Back up and restore metadata. Backups do not contain shard data.
+    /// The same as `ashlar backup`, which is the preferred spelling.
     Snapshot {
         #[command(subcommand)]
-        verb: SnapshotVerb,
+        verb: BackupVerb,
     },
     /// Replace the root key on all nodes, and print the new one.
     RotateRootKey(access::RotateArgs),
     /// Replace the internal certificate authority and the TLS keys of all nodes.
     ///
-    /// Send it to a metadata node while all nodes are online. Keys on removed disks and unused join tokens stop working.
+    /// Run it against a metadata node while all nodes are online. Keys on removed disks and unused join tokens stop working.
     /// The command can be interrupted and repeated.
     RotateAuthority,
     /// Resume access, lifecycle rules and notifications after a restore.
     ///
     /// First revoke again the keys, policies and rules that were removed after the backup.
-    ConfirmRestore,
+    ConfirmRestore(Confirmation),
 }
 
 pub(crate) async fn run(host: Host, args: ClusterArgs) -> Result<()> {
     match args.verb {
         ClusterVerb::Snapshot { verb } => {
-            Box::pin(snapshot::run(&host, &args.ask, verb)).await?;
+            Box::pin(backup::run(&host, &args.ask, verb)).await?;
         }
         ClusterVerb::RotateRootKey(rotate) => access::rotate(&host, &args.ask, rotate).await?,
         ClusterVerb::RotateAuthority => access::rotate_authority(&host, &args.ask).await?,
-        ClusterVerb::ConfirmRestore => access::confirm_restore(&host, &args.ask).await?,
+        ClusterVerb::ConfirmRestore(confirmation) => {
+            access::confirm_restore(&host, &args.ask, confirmation).await?;
+        }
         ClusterVerb::Lost(lost) => lost::run(&host, &args.ask, lost).await?,
         ClusterVerb::Audit => {
             let report = member(&host, &args.ask)?.audit(Duration::ZERO).await?;

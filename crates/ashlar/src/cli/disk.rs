@@ -4,8 +4,9 @@ mod add;
 mod replace;
 
 use crate::cli::drain::{self, DrainArgs, How};
+use crate::cli::output;
+use crate::cli::prompt::{self, Confirmation};
 use crate::cli::target::{AskArgs, member};
-use crate::cli::{output, prompt};
 use anyhow::{Result, ensure};
 use ashlar::config::paths;
 use ashlar::disk_change::{DiskStep, slots_on};
@@ -97,6 +98,8 @@ enum DiskVerb {
         /// Check whether the change is allowed, without making it.
         #[arg(long)]
         dry_run: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
 }
 
@@ -130,7 +133,12 @@ pub(crate) async fn run(host: Host, args: DiskArgs) -> Result<()> {
             (disk, DiskStep::Drain, How { dry_run: how.dry_run, wait: how.wait, json })
         }
         DiskVerb::Undrain { disk } => (disk, DiskStep::Undrain, How { json, ..How::default() }),
-        DiskVerb::Remove { disk, dry_run } => {
+        DiskVerb::Remove { disk, dry_run, confirmation } => {
+            let id = find(&disk)?;
+            // A disk that still has slots is refused anyway.
+            if slots_on(&overview.map, id) == 0 {
+                confirm_removal(&member, id, dry_run, confirmation).await?;
+            }
             (disk, DiskStep::Remove, How { dry_run, json, ..How::default() })
         }
         DiskVerb::Lose { disk, dry_run, accept } => {
@@ -139,21 +147,22 @@ pub(crate) async fn run(host: Host, args: DiskArgs) -> Result<()> {
         }
     };
     let disk = find(&disk)?;
-    // A disk that still has slots is refused anyway.
-    if step == DiskStep::Remove && slots_on(&overview.map, disk) == 0 {
-        confirm_removal(&member, disk, how.dry_run).await?;
-    }
     drain::change(&host, &member, vec![disk], step, how).await?;
     if how.wait { drain::check(&detach::wait(&host, &member, disk).await?) } else { Ok(()) }
 }
 
-async fn confirm_removal(member: &Member, disk: DiskId, dry_run: bool) -> Result<()> {
+async fn confirm_removal(
+    member: &Member,
+    disk: DiskId,
+    dry_run: bool,
+    confirmation: Confirmation,
+) -> Result<()> {
     let Some(risk) = removal_warning(member, disk).await else { return Ok(()) };
     let warning = format!("Warning: {risk}.");
     if dry_run {
         prompt::tell(&warning);
     } else {
-        ensure!(prompt::continues_after(&warning)?, "nothing was changed");
+        ensure!(confirmation.continues_after(&warning)?, "nothing was changed");
     }
     Ok(())
 }

@@ -12,23 +12,25 @@ use std::process::Command;
 /// Tells a restarted server that its keys are on standard input.
 const KEYS_FOLLOW: &str = "ASHLAR_RESTART_KEYS";
 
+const HEADING: &str = "External key options";
+
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ExternalKeyArgs {
     /// File with the key that encrypts the master key, root key and TLS keys on the node's disks. Create it with
     /// `openssl rand -hex 32`, and keep it off those disks.
-    #[arg(long, env = "ASHLAR_MASTER_KEY_FILE", value_name = "FILE", value_parser = expanded_path())]
+    #[arg(long, help_heading = HEADING, env = "ASHLAR_MASTER_KEY_FILE", value_name = "FILE", value_parser = expanded_path())]
     master_key_file: Option<PathBuf>,
     /// The key file that is being replaced. Needed for one start.
-    #[arg(long, env = "ASHLAR_PREVIOUS_MASTER_KEY_FILE", value_name = "FILE", value_parser = expanded_path())]
+    #[arg(long, help_heading = HEADING, env = "ASHLAR_PREVIOUS_MASTER_KEY_FILE", value_name = "FILE", value_parser = expanded_path())]
     previous_master_key_file: Option<PathBuf>,
     /// Vault or OpenBao transit key to use instead of a file, such as `https://vault:8200/v1/transit/keys/ashlar`.
-    #[arg(long, env = "ASHLAR_VAULT_KEY", value_name = "URL")]
+    #[arg(long, help_heading = HEADING, env = "ASHLAR_VAULT_KEY", value_name = "URL")]
     vault_key: Option<String>,
     /// File with the Vault token. Or set ASHLAR_VAULT_TOKEN.
-    #[arg(long, env = "ASHLAR_VAULT_TOKEN_FILE", value_name = "FILE", value_parser = expanded_path())]
+    #[arg(long, help_heading = HEADING, env = "ASHLAR_VAULT_TOKEN_FILE", value_name = "FILE", value_parser = expanded_path())]
     vault_token_file: Option<PathBuf>,
     /// PEM file of authorities to trust for Vault, in addition to the system's.
-    #[arg(long, env = "ASHLAR_VAULT_CA_FILE", value_name = "FILE", value_parser = expanded_path())]
+    #[arg(long, help_heading = HEADING, env = "ASHLAR_VAULT_CA_FILE", value_name = "FILE", value_parser = expanded_path())]
     vault_ca_file: Option<PathBuf>,
 }
 

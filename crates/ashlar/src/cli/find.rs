@@ -3,7 +3,7 @@
 use crate::cli::bucket::size_named;
 use crate::cli::output::format::printable;
 use crate::cli::target::{self, AskArgs};
-use crate::cli::when;
+use crate::cli::{location, when};
 use anyhow::{Context as _, Result, ensure};
 use ashlar_api::search::{SEARCH, SearchObjects};
 use ashlar_host::Host;
@@ -15,7 +15,8 @@ use std::num::NonZeroUsize;
 
 #[derive(Debug, Args)]
 pub(crate) struct FindArgs {
-    /// A bucket, or BUCKET/PREFIX to search only the keys that start with PREFIX.
+    /// BUCKET or BUCKET/PREFIX, with or without s3://.
+    #[arg(value_name = "BUCKET_OR_PATH", value_parser = location::path)]
     place: String,
     /// Match the part of the key after its last slash. In a pattern, * is any text and ? is one character.
     #[arg(long, value_name = "PATTERN", allow_hyphen_values = true)]
@@ -41,10 +42,10 @@ pub(crate) struct FindArgs {
     /// Match the content type, such as image/*.
     #[arg(long = "type", value_name = "PATTERN")]
     content_type: Option<String>,
-    /// Require this user metadata. Can be repeated.
+    /// Require this user metadata. May be repeated.
     #[arg(long, value_name = "NAME[=PATTERN]")]
     meta: Vec<String>,
-    /// Require this tag. Can be repeated.
+    /// Require this tag. May be repeated.
     #[arg(long, value_name = "NAME[=PATTERN]")]
     tag: Vec<String>,
     /// Search a snapshot or a past time instead of the present.
@@ -61,8 +62,8 @@ pub(crate) struct FindArgs {
 }
 
 pub(crate) async fn run(host: Host, args: FindArgs) -> Result<()> {
-    let place = args.place.strip_prefix("s3://").unwrap_or(&args.place);
-    let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+    let (bucket, prefix) = location::split(&args.place);
+    let prefix = prefix.unwrap_or_default();
     if prefix.contains('*') {
         drop(writeln!(io::stderr(), "note: the prefix is not a pattern; use --name or --path"));
     }

@@ -1,7 +1,7 @@
 //! Shows, adds and releases the holds of backups and recoveries.
 
 use crate::cli::output::format::{as_json, bytes, span};
-use crate::cli::prompt;
+use crate::cli::prompt::{self, Confirmation};
 use anyhow::{Context, Result, ensure};
 use ashlar::operator::Member;
 use ashlar_api::holds::{ADD_HOLD, AddHold, HoldInfo, LIST_HOLDS, RELEASE_HOLDS, ReleaseHolds};
@@ -15,6 +15,8 @@ pub(crate) struct ReleaseArgs {
     /// Release the holds of all recoveries and restores. Backups stay restorable.
     #[arg(long)]
     recovery: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 /// One line of `ashlar status`.
@@ -53,7 +55,9 @@ pub(crate) async fn save_with(
 
 pub(crate) async fn release(member: &Member, args: ReleaseArgs, json: bool) -> Result<()> {
     if args.names.is_empty() && !args.recovery {
-        confirm_release_of_all(&member.api()).await?;
+        if args.confirmation.is_needed() {
+            confirm_release_of_all(&member.api()).await?;
+        }
         return release_unnamed(member).await;
     }
     let mut request = ReleaseHolds::default();
@@ -73,7 +77,7 @@ async fn release_unnamed(member: &Member) -> Result<()> {
     member.end_sparing().await?;
     for HoldInfo { name, kind, .. } in holds {
         prompt::tell(&match &*kind {
-            "named" => format!("{name} remains until `ashlar cluster snapshot release {name}`"),
+            "named" => format!("{name} remains until `ashlar backup release {name}`"),
             _ => format!("released {name}"),
         });
     }
@@ -82,9 +86,6 @@ async fn release_unnamed(member: &Member) -> Result<()> {
 
 /// An operator who is finishing a recovery may not mean to give up a backup.
 async fn confirm_release_of_all(api: &ApiClient) -> Result<()> {
-    if !prompt::is_interactive() {
-        return Ok(());
-    }
     let holds = match api.call(&LIST_HOLDS, &Empty {}).await {
         Err(error) if error.is_unsupported() || error.status == 403 => return Ok(()),
         holds => holds?,

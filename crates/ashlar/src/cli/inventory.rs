@@ -26,16 +26,16 @@ pub(crate) struct InventoryArgs {
 enum InventoryCommand {
     /// List the inventories of a bucket with their latest reports.
     Ls {
-        /// Bucket name.
+        /// Bucket name, or s3://NAME.
         bucket: String,
     },
     /// Write a report now, even if its schedule is disabled, and wait for it.
     ///
     /// The report is written in the cluster and continues after Ctrl-C.
     Run {
-        /// Bucket name.
+        /// Bucket name, or s3://NAME.
         bucket: String,
-        /// The id of the configuration, if the bucket has several.
+        /// ID of the inventory configuration, if the bucket has several.
         id: Option<String>,
     },
 }

@@ -1,6 +1,7 @@
 //! `ashlar key`.
 
 use crate::cli::iam::{Printer, Tenant, credentials, read_text, time};
+use crate::cli::location;
 use crate::cli::output::format::table;
 use crate::cli::when::parse_expiry;
 use anyhow::{Context, Result, bail};
@@ -21,7 +22,6 @@ pub(crate) struct KeyArgs {
 #[derive(Debug, Subcommand)]
 enum KeyCommand {
     /// List access keys with their expiry and last use.
-    #[command(alias = "list")]
     Ls {
         /// Only this user's keys.
         user: Option<String>,
@@ -42,9 +42,9 @@ enum KeyCommand {
         #[arg(long, value_name = "FILE")]
         secret_file: PathBuf,
     },
-    /// Refuse a key and the URLs that it has signed.
+    /// Disable a key and the URLs that it has signed.
     Disable(Which),
-    /// Accept a disabled key again.
+    /// Enable a disabled key.
     Enable(Which),
     /// Change the expiry of a key.
     Expire {
@@ -53,10 +53,9 @@ enum KeyCommand {
         /// A duration such as 90d, a date (midnight UTC), a time (local unless it has an offset), or never.
         when: String,
     },
-    /// Delete a key. Its user stays.
-    #[command(alias = "delete")]
+    /// Delete a key. Its user is kept.
     Rm(Which),
-    /// End all temporary credentials that were issued for a role so far.
+    /// Revoke all temporary credentials issued for a role so far.
     RevokeSessions {
         /// Role name.
         role: String,
@@ -79,7 +78,7 @@ struct NewKeyArgs {
     #[arg(long, conflicts_with_all = ["name", "buckets", "policies"])]
     own: bool,
     /// Allow access to this bucket, or to BUCKET/FOLDER. May be repeated.
-    #[arg(long = "bucket", value_name = "BUCKET", requires = "access")]
+    #[arg(long = "bucket", value_name = "BUCKET_OR_PATH", value_parser = location::path, requires = "access")]
     buckets: Vec<String>,
     /// Allow listing and downloading objects.
     #[arg(long, group = "access")]

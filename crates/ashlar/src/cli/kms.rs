@@ -19,15 +19,14 @@ pub(crate) struct KmsArgs {
 #[derive(Debug, Subcommand)]
 enum KmsCommand {
     /// List the account's encryption keys.
-    #[command(alias = "list")]
     Ls,
     /// Create a key. The key named `default` serves requests without a key ID.
     Create(KeyName),
     /// Add a version for new objects. Existing objects stay readable.
     Rotate(KeyName),
-    /// Refuse to encrypt or decrypt with a key.
+    /// Disable encryption and decryption with a key.
     Disable(KeyName),
-    /// Allow a disabled key again.
+    /// Enable a disabled key.
     Enable(KeyName),
     /// Show or set whether using a key requires a policy that allows it. A Deny always applies.
     Access {

@@ -22,7 +22,7 @@ pub(crate) struct LifecycleArgs {
 enum LifecycleCommand {
     /// List what the rules would delete or move, without changing anything.
     DryRun {
-        /// Bucket name.
+        /// Bucket name, or s3://NAME.
         bucket: String,
         /// Rules in the JSON of the AWS CLI or in XML (default: the bucket's rules).
         #[arg(long)]

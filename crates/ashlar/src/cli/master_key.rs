@@ -31,13 +31,13 @@ enum MasterKeyCommand {
     Status,
     /// Show each node's external key, and whether a stolen disk reveals the cluster's keys.
     Protection,
-    /// Save the key. SSE-S3 and SSE-KMS work only after this.
+    /// Save the key to a file. SSE-S3 and SSE-KMS require this first.
     Export {
         /// File to create, or - for standard output.
         #[arg(value_parser = expanded_path())]
         file: PathBuf,
     },
-    /// Give the key back to a cluster that has lost it.
+    /// Import the key into a cluster that has lost it.
     Import {
         /// An exported key, or - for standard input.
         #[arg(value_parser = expanded_path())]
@@ -48,7 +48,7 @@ enum MasterKeyCommand {
         /// File to create.
         #[arg(value_parser = expanded_path())]
         file: PathBuf,
-        /// Continue although an earlier key is lost. What it protects stays unreadable until it is imported.
+        /// Continue even if an earlier key is lost. Its data stays unreadable until that key is imported.
         #[arg(long)]
         allow_missing: bool,
     },

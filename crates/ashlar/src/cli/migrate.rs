@@ -46,11 +46,11 @@ enum MigrateCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Show the progress, and all that was not carried over.
+    /// Show the progress, and everything that was not migrated.
     Status(WaitArgs),
     /// Open the buckets for writes. Stop writes to the source first, and redirect clients afterwards.
     Switch(WaitArgs),
-    /// Compare with the source for the last time, end the migration and print its report.
+    /// Run a final comparison with the source, end the migration and print its report.
     Finish {
         /// Finish despite blocking findings.
         #[arg(long)]
@@ -58,7 +58,7 @@ enum MigrateCommand {
     },
     /// End the migration early. Copied objects and clients' writes are kept.
     Cancel {
-        /// After the switch: give up the objects that are not copied yet.
+        /// After the switch, abandon the objects that have not been copied.
         #[arg(long)]
         accept: bool,
     },

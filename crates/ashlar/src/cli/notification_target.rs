@@ -6,6 +6,7 @@ pub(crate) mod report;
 use crate::cli::bucket::size_named;
 use crate::cli::iam::{Printer, Tenant, read_text};
 use crate::cli::output::format::{escaped, printable};
+use crate::cli::prompt::Confirmation;
 use anyhow::{Result, bail, ensure};
 use ashlar_api::iam::{ByName, InAccount, Secret};
 use ashlar_api::targets::{self as api, AddTarget, RemoveTarget};
@@ -34,7 +35,6 @@ enum TargetCommand {
         name: String,
     },
     /// List the targets with their backlogs and last errors.
-    #[command(alias = "list")]
     Ls {
         /// List the targets of all accounts.
         #[arg(long)]
@@ -51,13 +51,14 @@ enum TargetCommand {
         /// Also remove those later events.
         #[arg(long)]
         with_waiting: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Remove a target.
-    #[command(alias = "remove")]
     Rm {
         /// Name of the target.
         name: String,
-        /// Remove it although rules name it or events wait for it.
+        /// Remove the target even if rules reference it or it has a backlog.
         #[arg(long)]
         force: bool,
     },
@@ -67,7 +68,7 @@ enum TargetCommand {
 struct AddArgs {
     /// Name of the target: 1 to 64 letters, digits, hyphens and underscores.
     name: String,
-    /// Its address. The scheme is http, https, kafka, kafkas, nats, natss, amqp, amqps, redis, rediss or postgres.
+    /// Address of the target. The scheme is http, https, kafka, kafkas, nats, natss, amqp, amqps, redis, rediss or postgres.
     url: String,
     /// For a broker: the Kafka topic, NATS subject, AMQP routing key, Redis stream or PostgreSQL table.
     #[arg(long)]
@@ -78,7 +79,7 @@ struct AddArgs {
     /// The region of an S3 store. The default is us-east-1.
     #[arg(long, value_name = "REGION", requires = "store_access_key")]
     store_region: Option<String>,
-    /// The most bytes per second that the cluster sends to an S3 store, for example 50MiB.
+    /// Limit on the bytes per second sent to an S3 store, such as 50MiB.
     #[arg(long, value_name = "SIZE", requires = "store_access_key")]
     bandwidth: Option<String>,
     /// File with a store's secret key, a broker's password or a webhook's bearer token, or - for standard input. Or set ASHLAR_TARGET_PASSWORD.
@@ -87,7 +88,7 @@ struct AddArgs {
     /// File with the secret that signs a webhook's requests. Or set ASHLAR_TARGET_SIGNING_SECRET. By default it is generated.
     #[arg(long, value_name = "FILE")]
     signing_secret_file: Option<PathBuf>,
-    /// PEM file of further authorities to trust for the target.
+    /// PEM file of additional certificate authorities to trust for the target.
     #[arg(long, value_name = "FILE")]
     target_ca_file: Option<PathBuf>,
     /// PEM file with a client certificate to present to the target, followed by any intermediate certificates.
@@ -96,7 +97,7 @@ struct AddArgs {
     /// PEM file with the unencrypted private key of the client certificate, or - for standard input.
     #[arg(long, value_name = "FILE", requires = "client_cert_file")]
     client_key_file: Option<PathBuf>,
-    /// Replace the target of this name. Its rules and backlog stay.
+    /// Replace an existing target, keeping its rules and backlog.
     #[arg(long)]
     replace: bool,
 }
@@ -165,10 +166,10 @@ async fn execute(out: &Printer, account: Option<String>, command: TargetCommand)
         }
         TargetCommand::Refused(selection) => refused::list(out, &selection.request(account)).await,
         TargetCommand::Retry(selection) => refused::retry(out, &selection.request(account)).await,
-        TargetCommand::Drop { selection, with_waiting } => {
+        TargetCommand::Drop { selection, with_waiting, confirmation } => {
             let mut request = selection.request(account);
             request.with_waiting = with_waiting;
-            refused::drop_events(out, &request).await
+            refused::drop_events(out, &request, confirmation).await
         }
         TargetCommand::Rm { name, force } => {
             let text = format!("Removed the target {}.", printable(&name));

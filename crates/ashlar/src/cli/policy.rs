@@ -1,6 +1,7 @@
 //! `ashlar policy`.
 
 use crate::cli::iam::{Printer, Tenant, read_text};
+use crate::cli::location;
 use crate::cli::output::format::table;
 use anyhow::{Context, Result};
 use ashlar_api::iam::{self as api, Attachment, ByName, Explain, InAccount, Policy};
@@ -22,7 +23,6 @@ pub(crate) struct PolicyArgs {
 #[derive(Debug, Subcommand)]
 enum PolicyCommand {
     /// List the account's policies and the built-in ones.
-    #[command(alias = "list")]
     Ls,
     /// Print a policy.
     Show {
@@ -46,7 +46,6 @@ enum PolicyCommand {
         bucket: Option<String>,
     },
     /// Delete a policy that is not attached.
-    #[command(alias = "delete")]
     Rm {
         /// Policy name or ARN.
         name: String,
@@ -108,7 +107,8 @@ struct AttachArgs {
 struct ExplainArgs {
     /// Action, such as s3:GetObject.
     action: String,
-    /// BUCKET, BUCKET/KEY, an ARN, or *.
+    /// BUCKET or BUCKET/KEY, with or without s3://; an ARN; or *.
+    #[arg(value_parser = location::path)]
     resource: String,
     /// The request comes from this user.
     #[arg(long, group = "sender")]

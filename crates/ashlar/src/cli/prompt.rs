@@ -1,9 +1,34 @@
 //! Asks the operator for confirmation.
 
+use clap::Args;
 use std::io::{self, IsTerminal};
 
+/// The `--yes` flag. It only skips questions, and never stands in for `--accept` or `--force`.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct Confirmation {
+    /// Do not ask for confirmation.
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+}
+
+impl Confirmation {
+    /// Whether the operator will be asked.
+    pub(crate) fn is_needed(self) -> bool {
+        !self.yes && is_interactive()
+    }
+
+    /// Prints a warning, and asks whether to continue if that is needed.
+    pub(crate) fn continues_after(self, warning: &str) -> io::Result<bool> {
+        if self.yes {
+            tell(warning);
+            return Ok(true);
+        }
+        continues_after(warning)
+    }
+}
+
 /// Scripts are never asked.
-pub(crate) fn is_interactive() -> bool {
+fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 

@@ -3,7 +3,7 @@
 use crate::cli::external_key::ExternalKeyArgs;
 use crate::cli::output::format::table;
 use crate::cli::path::expanded_path;
-use crate::cli::prompt;
+use crate::cli::prompt::{self, Confirmation};
 use crate::ownership;
 use anyhow::{Result, bail, ensure};
 use ashlar::config::{NodeConfig, paths};
@@ -33,7 +33,7 @@ pub(crate) struct RecoverArgs {
     /// ID or name of a node whose disks are lost. May be repeated.
     #[arg(long, value_name = "NODE")]
     without: Vec<String>,
-    /// Recover although some ranges have no source, or all of the disks have been replaced since.
+    /// Recover even if some ranges have no source, or all disks have been replaced since the source was written.
     #[arg(long)]
     accept_loss: bool,
     /// Redo a recovery after finding a better source: use restore generation N, and discard all writes since that recovery.
@@ -42,9 +42,8 @@ pub(crate) struct RecoverArgs {
     /// Show the plan and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask for confirmation.
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
     #[command(flatten)]
     external_key: ExternalKeyArgs,
 }
@@ -83,7 +82,7 @@ pub(crate) async fn run(host: Host, args: RecoverArgs) -> Result<()> {
         return Ok(());
     }
     ensure!(
-        args.yes || is_confirmed()?,
+        args.confirmation.yes || is_confirmed()?,
         "not confirmed, so nothing was changed; pass --yes to skip the question"
     );
     let installed = ownership::preserved(&host, &nodes, Box::pin(plan.execute(&host))).await?;
@@ -220,7 +219,7 @@ const LOSSY: &str = "A single surviving replica can lack the last acknowledged w
     Check the root's last change: if it is more than a few minutes before the failure, these sources are outdated.";
 const CONFIRM: &str = "Repeat any lost changes to keys, policies and object locks, then run `ashlar cluster confirm-restore`. \
     Until then only the root key works and lifecycle rules are paused.";
-const RELEASE: &str = "Run `ashlar cluster audit`. If nothing is missing or unknown, and `ashlar status` reports no newer or possibly newer metadata, run `ashlar cluster snapshot release --recovery`. \
+const RELEASE: &str = "Run `ashlar cluster audit`. If nothing is missing or unknown, and `ashlar status` reports no newer or possibly newer metadata, run `ashlar backup release --recovery`. \
     Until then the data from before the recovery stays on the disks, even if it is deleted or moved. Backups keep their own holds.";
 const NO_HOLD: &str = "Warning: found no hold for that generation. If it was released, objects that were deleted, overwritten, \
     re-encoded or moved since will be unreadable.";

@@ -1,6 +1,7 @@
 //! `ashlar replication`.
 
 use crate::cli::iam::Printer;
+use crate::cli::location;
 use crate::cli::notification_target::report::{INCOMPLETE, lag, notes};
 use crate::cli::output::format::{escaped, printable, table};
 use crate::cli::target::AskArgs;
@@ -28,13 +29,14 @@ pub(crate) struct ReplicationArgs {
 
 #[derive(Debug, Subcommand)]
 enum ReplicationCommand {
-    /// Replicate a bucket's existing and future objects. It replaces a rule with the same destination and prefix.
+    /// Replicate a bucket's existing and future objects. Replaces any rule with the same destination and prefix.
     Add {
-        /// The source bucket.
+        /// Bucket name, or s3://NAME.
         bucket: String,
         /// TARGET/BUCKET, or TARGET for a bucket of the same name. See `ashlar target add --store-access-key`.
+        #[arg(value_parser = location::destination)]
         destination: String,
-        /// Only keys that start with this.
+        /// Only keys with this prefix.
         #[arg(long)]
         prefix: Option<String>,
         /// Also replicate permanent deletes: those of versions, and all deletes in a bucket without versioning.
@@ -46,15 +48,14 @@ enum ReplicationCommand {
     },
     /// Show the destinations of a bucket with their backlogs and last errors.
     Status {
-        /// The bucket.
+        /// Bucket name, or s3://NAME.
         bucket: String,
     },
     /// List the versions that differ between a bucket and its destination, and fail if there are any.
     Compare(Selection),
     /// Link a destination again and queue every version for it.
     Resync(Selection),
-    /// Stop replicating to a destination. Its replicas stay, and its backlog is discarded.
-    #[command(alias = "remove")]
+    /// Stop replicating to a destination. Its replicas are kept, and its backlog is discarded.
     Rm {
         #[command(flatten)]
         selection: Selection,
@@ -66,9 +67,10 @@ enum ReplicationCommand {
 
 #[derive(Debug, Args)]
 struct Selection {
-    /// The bucket.
+    /// Bucket name, or s3://NAME.
     bucket: String,
     /// TARGET/BUCKET or TARGET, if the bucket has several destinations.
+    #[arg(value_parser = location::destination)]
     destination: Option<String>,
 }
 

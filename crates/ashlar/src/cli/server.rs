@@ -1,5 +1,6 @@
 //! `ashlar server`: runs one node.
 
+mod banner;
 mod certificate;
 mod minio;
 mod runtime;
@@ -376,6 +377,9 @@ async fn until_failed(host: &Host, node: &RunningNode, config: &NodeConfig) -> S
     announce(&format!("ashlar is ready: {}", node.describe()));
     if let Some(storage) = node.describe_storage().await {
         announce(&storage);
+    }
+    for line in banner::lines(config) {
+        announce(&line);
     }
     node.until_failed().await
 }

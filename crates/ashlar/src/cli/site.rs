@@ -33,28 +33,28 @@ pub(crate) struct SiteArgs {
 enum SiteCommand {
     /// Make an empty cluster the secondary site of this one. Repeat it to change the URLs or to replace the shared key.
     Pair(PairArgs),
-    /// Show the roles of both sites, and what is waiting in each direction.
+    /// Show the roles of both sites, and the backlog in each direction.
     Status {
-        /// Wait up to so many seconds until the sites are in sync, and fail if they are not.
+        /// Wait up to this many seconds until the sites are in sync, and fail if they are not.
         #[arg(long, value_name = "SECONDS")]
         wait: Option<u32>,
     },
-    /// Make this site the primary. If the other site answers, it hands over its last changes and becomes the secondary.
+    /// Make this site the primary. If the other site responds, it hands over its last changes and becomes the secondary.
     Promote {
-        /// Promote it even if the handover fails. On a primary without contact, overrule a promotion of the other site.
+        /// Promote even if the handover fails. On a primary that cannot reach the other site, override a promotion there.
         #[arg(long)]
         force: bool,
     },
     /// List the versions that differ between the sites in all buckets, and fail if there are any.
     Compare,
-    /// On the secondary, send a bucket back that the primary has deleted, but that has objects here.
+    /// On the secondary, copy a bucket back to the primary, which deleted it while it had objects here.
     Merge {
         /// A bucket that `site status` lists as a conflict.
         bucket: String,
     },
     /// End the pairing. Both clusters keep their data, and cannot be paired again unless one is emptied.
     Unpair {
-        /// End it although the sites are not in sync.
+        /// Unpair even if the sites are not in sync.
         #[arg(long)]
         force: bool,
     },
@@ -73,10 +73,10 @@ struct PairArgs {
     /// File with its secret key, or - for standard input. Or set ASHLAR_PEER_SECRET_KEY.
     #[arg(long, value_name = "FILE")]
     peer_secret_file: Option<PathBuf>,
-    /// PEM file of further authorities that both sites trust for each other.
+    /// PEM file of additional certificate authorities that both sites trust for each other.
     #[arg(long, value_name = "FILE")]
     site_ca_file: Option<PathBuf>,
-    /// The most bytes of objects per second that each site sends, for example 50MiB.
+    /// Limit on the object bytes per second that each site sends, such as 50MiB.
     #[arg(long, value_name = "SIZE")]
     bandwidth: Option<String>,
     /// Allow http URLs. Secret keys and decrypted objects then cross the network as plaintext.

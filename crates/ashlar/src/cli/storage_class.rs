@@ -22,7 +22,6 @@ pub(crate) struct StorageClassArgs {
 #[derive(Debug, Subcommand)]
 enum StorageClassCommand {
     /// List the storage classes and their profiles.
-    #[command(alias = "list")]
     Ls,
     /// Set the profile of a class. Its objects are re-encoded in the background.
     Set {

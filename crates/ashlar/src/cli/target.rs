@@ -10,30 +10,33 @@ use clap::Args;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-/// Which cluster is meant, and how it shall be answered.
+const HEADING: &str = "Connection options";
+const NO_CLUSTER: &str = "no cluster selected; pass --member with a node's configuration file or first data directory, or set ASHLAR_MEMBER; from another machine, pass --endpoint";
+
+/// The cluster to connect to, and the output format.
 #[derive(Debug, Args)]
 pub(crate) struct AskArgs {
     /// Configuration file or first data directory of a node. Defaults to your running demo.
-    #[arg(long, global = true, env = "ASHLAR_MEMBER")]
+    #[arg(long, global = true, help_heading = HEADING, env = "ASHLAR_MEMBER")]
     pub(crate) member: Option<PathBuf>,
     /// Print JSON instead of text.
-    #[arg(long, global = true)]
+    #[arg(long, global = true, display_order = 900)]
     pub(crate) json: bool,
     /// URL of a node's admin port, such as http://node1:7401. Needs an access key.
-    #[arg(long, global = true, env = "ASHLAR_ADMIN_ENDPOINT", value_name = "URL")]
+    #[arg(long, global = true, help_heading = HEADING, env = "ASHLAR_ADMIN_ENDPOINT", value_name = "URL")]
     #[allow(rustdoc::bare_urls, reason = "the comment is help text")]
     endpoint: Option<String>,
     /// Access key for --endpoint.
-    #[arg(long, global = true, env = "ASHLAR_ACCESS_KEY")]
+    #[arg(long, global = true, help_heading = HEADING, env = "ASHLAR_ACCESS_KEY")]
     access_key: Option<String>,
     /// Secret key for --endpoint. Prefer the environment variable, which other users cannot see.
-    #[arg(long, global = true, env = "ASHLAR_SECRET_KEY", hide_env_values = true)]
+    #[arg(long, global = true, help_heading = HEADING, env = "ASHLAR_SECRET_KEY", hide_env_values = true)]
     secret_key: Option<String>,
     /// Session token, if the key is temporary.
-    #[arg(long, global = true, env = "ASHLAR_SESSION_TOKEN", hide_env_values = true)]
+    #[arg(long, global = true, help_heading = HEADING, env = "ASHLAR_SESSION_TOKEN", hide_env_values = true)]
     session_token: Option<String>,
-    /// PEM file of the authorities to trust for an HTTPS endpoint, in place of the system's.
-    #[arg(long, global = true, env = "ASHLAR_CA_FILE")]
+    /// PEM file of the certificate authorities to trust for an HTTPS endpoint, in place of the system's.
+    #[arg(long, global = true, help_heading = HEADING, env = "ASHLAR_CA_FILE")]
     ca_file: Option<PathBuf>,
 }
 
@@ -88,11 +91,21 @@ pub(crate) fn member_place(host: &Host, ask: &AskArgs) -> Result<PathBuf> {
     if let Some(place) = &ask.member {
         return Ok(place.clone());
     }
-    let dir = pointed_dir(host, &pointer_path())
-        .context("no cluster selected; pass --member with a node's configuration file or first data directory, or set ASHLAR_MEMBER; from another machine, pass --endpoint")?;
+    let dir = pointed_dir(host, &pointer_path()).context(NO_CLUSTER)?;
     let mut nodes = Vec::new();
     for cluster in demo_sites::cluster_dirs(host, &dir) {
-        nodes.extend(DemoFacts::load(host, &cluster)?.nodes);
+        match DemoFacts::load(host, &cluster) {
+            Ok(facts) => nodes.extend(facts.nodes),
+            // The original error advises --dir, which only `ashlar demo` accepts.
+            Err(error) if error.root_cause().is::<std::io::Error>() => {
+                bail!(
+                    "{NO_CLUSTER}: cannot read the last demo in {}: {}",
+                    dir.display(),
+                    error.root_cause()
+                )
+            }
+            Err(error) => return Err(error),
+        }
     }
     let running = nodes.iter().find(|node| process::runs(node.pid, &node.config));
     let running = running.with_context(|| {

@@ -18,7 +18,6 @@ pub(crate) struct UserArgs {
 #[derive(Debug, Subcommand)]
 enum UserCommand {
     /// List users.
-    #[command(alias = "list")]
     Ls,
     /// Create a user. `ashlar key create NAME` then gives it a key.
     Create {
@@ -33,8 +32,7 @@ enum UserCommand {
         /// User name.
         name: String,
     },
-    /// Delete a user with its keys and inline policies. Its objects stay.
-    #[command(alias = "delete")]
+    /// Delete a user with its keys and inline policies. Its objects are kept.
     Rm {
         /// User name.
         name: String,

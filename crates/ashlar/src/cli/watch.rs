@@ -1,5 +1,6 @@
 //! `ashlar watch`.
 
+use crate::cli::location;
 use crate::cli::path::expanded_path;
 use crate::cli::target::{self, AskArgs};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -18,9 +19,10 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub(crate) struct WatchArgs {
-    /// Bucket name.
-    bucket: String,
-    /// Show only keys that start with this.
+    /// BUCKET or BUCKET/PREFIX, with or without s3://.
+    #[arg(value_name = "BUCKET_OR_PATH", value_parser = location::path)]
+    place: String,
+    /// Only keys with this prefix.
     #[arg(long)]
     prefix: Option<String>,
     /// Start with the oldest stored change instead of the next one. A saved cursor takes precedence.
@@ -37,10 +39,16 @@ pub(crate) struct WatchArgs {
 }
 
 pub(crate) async fn run(host: Host, args: WatchArgs) -> Result<()> {
+    let (bucket, prefix) = location::split(&args.place);
+    ensure!(
+        prefix.is_none() || args.prefix.is_none(),
+        "give the prefix in the path or with --prefix, not both"
+    );
+    let prefix = prefix.or(args.prefix.as_deref()).unwrap_or_default();
     let api = target::api(&host, &args.ask)?;
     let file = args.cursor_file.as_deref().map(std::path::absolute).transpose()?;
     let mut request = ReadChanges::default();
-    (request.bucket, request.prefix) = (args.bucket, args.prefix.unwrap_or_default());
+    (request.bucket, request.prefix) = (bucket.to_owned(), prefix.to_owned());
     request.start = args.from_oldest.then(|| "oldest".to_owned());
     request.cursor = file.as_deref().map(|path| load_cursor(&host, path)).transpose()?.flatten();
     let mut page = read(&host, &api, &request, file.as_deref()).await?;

@@ -10,7 +10,7 @@ use std::io::Write as _;
 
 #[derive(Debug, Args)]
 pub(super) struct KeyArgs {
-    /// Only keys that start with this.
+    /// Only keys with this prefix.
     // An unset shell variable must not select the whole bucket.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub(super) prefix: Option<String>,

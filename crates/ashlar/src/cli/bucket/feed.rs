@@ -11,7 +11,7 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub(super) struct FeedArgs {
-    /// Bucket name.
+    /// Bucket name, or s3://NAME.
     bucket: String,
     /// Record changes and keep them this long: whole hours from 1h to 30d.
     #[arg(long, value_parser = parse_hours, value_name = "DURATION")]

@@ -2,6 +2,7 @@
 
 use super::purge::{self, PurgeArgs};
 use crate::cli::output::format::{as_json, bytes};
+use crate::cli::prompt::Confirmation;
 use crate::cli::when;
 use anyhow::Result;
 use ashlar_api::ApiClient;
@@ -13,25 +14,28 @@ use clap::{ArgGroup, Args};
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("change").multiple(true))]
 pub(super) struct HistoryArgs {
-    /// Bucket name.
+    /// Bucket name, or s3://NAME.
     bucket: String,
     /// Keep overwritten and deleted objects this long, such as 12h or 7d.
     #[arg(long, value_parser = when::parse_seconds, value_name = "DURATION", group = "change")]
     keep: Option<u64>,
-    /// Stop keeping them. Snapshots stay.
+    /// Turn the history off. Snapshots are kept.
     #[arg(long, group = "change", conflicts_with = "keep")]
     off: bool,
     #[command(flatten)]
     erase: PurgeArgs,
-    /// Allow a shorter window, which erases the history outside it, or purge without asking.
+    /// Allow a shorter window, which erases the history outside it. Implies --yes.
     #[arg(long, requires = "change")]
     accept: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 pub(super) async fn run(host: &Host, api: &ApiClient, args: HistoryArgs, json: bool) -> Result<()> {
-    let HistoryArgs { bucket, keep, off, erase, accept } = args;
+    let HistoryArgs { bucket, keep, off, erase, accept, confirmation } = args;
     if let Some(request) = erase.into_request(host, api, &bucket).await? {
-        return purge::run(api, request, accept, json).await;
+        let confirmation = Confirmation { yes: confirmation.yes || accept };
+        return purge::run(api, request, confirmation, json).await;
     }
     let info = if keep.is_some() || off {
         let mut request = SetWindow::default();

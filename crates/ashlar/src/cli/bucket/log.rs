@@ -2,8 +2,8 @@
 
 use super::differences::KeyArgs;
 use crate::cli::output::format::{bytes, printable, table};
-use crate::cli::{prompt, when};
-use anyhow::Result;
+use crate::cli::{location, prompt, when};
+use anyhow::{Result, ensure};
 use ashlar_api::ApiClient;
 use ashlar_api::buckets::SelectBucket;
 use ashlar_api::history::{GET_HISTORY, LOG, LogEntry, ReadLog};
@@ -19,9 +19,10 @@ const FAIR_SHARE: usize = 10;
 
 #[derive(Debug, Args)]
 pub(super) struct LogArgs {
-    /// Bucket name.
-    bucket: String,
-    /// A key. It is a prefix if it ends with a slash, or if there is no such key. Omit for all keys and the bucket's settings.
+    /// BUCKET or BUCKET/KEY_OR_PREFIX, with or without s3://.
+    #[arg(value_name = "BUCKET_OR_PATH", value_parser = location::path)]
+    path: String,
+    /// A key, or a prefix if it ends with a slash or no such key exists. Omit for all keys and the bucket's settings.
     #[arg(value_name = "KEY_OR_PREFIX", conflicts_with_all = ["prefix", "key"])]
     place: Option<String>,
     #[command(flatten)]
@@ -32,19 +33,27 @@ pub(super) struct LogArgs {
     /// Only changes at or before this time or pinned snapshot.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Show at most this many changes of keys: the latest, or with --since the earliest.
+    /// Show at most this many object changes: the latest, or with --since the earliest.
     #[arg(long, value_name = "COUNT", default_value_t = LIMIT_DEFAULT, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     limit: u32,
 }
 
 pub(super) async fn run(host: &Host, api: &ApiClient, args: LogArgs, json: bool) -> Result<()> {
+    let (bucket, in_path) = location::split(&args.path);
+    let is_selected = args.place.is_some() || args.keys.prefix.is_some() || args.keys.key.is_some();
+    ensure!(
+        in_path.is_none() || !is_selected,
+        "give the key or prefix in the path or separately, not both"
+    );
+    let place = in_path.map(str::to_owned).or(args.place);
     let times = (
-        parse_ms(host, api, &args.bucket, args.since).await?,
-        parse_ms(host, api, &args.bucket, args.until).await?,
+        parse_ms(host, api, bucket, args.since).await?,
+        parse_ms(host, api, bucket, args.until).await?,
     );
     let mut request = ReadLog::default();
-    (request.bucket, request.prefix, request.key) = (args.bucket, args.keys.prefix, args.keys.key);
-    if let Some(place) = args.place.filter(|place| !place.is_empty()) {
+    (request.bucket, request.prefix, request.key) =
+        (bucket.to_owned(), args.keys.prefix, args.keys.key);
+    if let Some(place) = place.filter(|place| !place.is_empty()) {
         select(api, &mut request, place).await?;
     }
     (request.since_ms, request.until_ms) = times;

@@ -1,7 +1,8 @@
 //! `ashlar bucket history --purge`.
 
 use crate::cli::output::format::{as_json, printable};
-use crate::cli::{prompt, when};
+use crate::cli::prompt::{self, Confirmation};
+use crate::cli::when;
 use anyhow::{Context as _, Result, ensure};
 use ashlar_api::history::{PURGE, PURGE_PAGE, Purge, PurgePage, PurgedPage};
 use ashlar_api::{ApiClient, ApiError};
@@ -19,10 +20,10 @@ pub(super) struct PurgeArgs {
     /// Erase the overwritten and deleted versions of one key, also from snapshots.
     #[arg(long, value_name = "KEY", group = "change", conflicts_with_all = ["keep", "off"])]
     purge: Option<String>,
-    /// Erase those of all keys that start with this.
+    /// Like --purge, for all keys with this prefix.
     #[arg(long, value_name = "PREFIX", group = "change", conflicts_with_all = ["keep", "off", "purge"])]
     purge_prefix: Option<String>,
-    /// Erase only those that were written after this time or pinned snapshot. Without --purge or --purge-prefix, it covers all keys.
+    /// Erase only versions written after this time or pinned snapshot. Without --purge or --purge-prefix, this covers all keys.
     #[arg(long, value_name = "TIME", group = "change", conflicts_with_all = ["keep", "off"])]
     purge_after: Option<String>,
     /// Count the versions that a purge would erase.
@@ -54,10 +55,10 @@ impl PurgeArgs {
 pub(super) async fn run(
     api: &ApiClient,
     request: PurgePage,
-    accept: bool,
+    confirmation: Confirmation,
     json: bool,
 ) -> Result<()> {
-    let asks = !request.dry_run && !accept && prompt::is_interactive();
+    let asks = !request.dry_run && confirmation.is_needed();
     let total = match purge(api, &request, asks).await {
         Err(error) if needs_older_route(&request, &error) => purge_key(api, &request, asks).await?,
         other => other?,

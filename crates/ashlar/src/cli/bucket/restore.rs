@@ -4,7 +4,7 @@ use super::differences::{self, KeyArgs, Totals};
 use super::{key_list, restore_report};
 use crate::cli::output::format::{as_json, bytes, printable};
 use crate::cli::output::progress::Progress;
-use crate::cli::{prompt, when};
+use crate::cli::{location, prompt, when};
 use anyhow::{Context, Result, ensure};
 use ashlar_api::ApiClient;
 use ashlar_api::buckets::SelectBucket;
@@ -24,21 +24,21 @@ const OUTAGE_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("action").required(true))]
 pub(super) struct RestoreArgs {
-    /// Bucket name.
+    /// Bucket name, or s3://NAME.
     bucket: String,
-    /// A snapshot, or a time such as "2h ago", "2030-01-31 14:00" or 2030-01-31T14:00:00Z. Without an offset it is local.
+    /// A snapshot, or a time such as "2h ago", "2030-01-31 14:00" or 2030-01-31T14:00:00Z. Times without an offset are local.
     #[arg(long, value_name = "NAME_OR_TIME", group = "action")]
     at: Option<String>,
     #[command(flatten)]
     keys: KeyArgs,
-    /// Only the keys in this file, or in standard input for -. It has one key per line, or any output of `ashlar find`.
+    /// Only the keys in this file (- for standard input): one per line, or any output of `ashlar find`.
     #[arg(long = "keys", value_name = "FILE", conflicts_with_all = ["prefix", "key", "status", "cancel"])]
     list: Option<PathBuf>,
     /// Also restore the bucket's settings, such as its policy and lifecycle rules.
     #[arg(long, conflicts_with_all = ["to", "status", "cancel"])]
     settings: bool,
     /// Copy the objects to an existing bucket, optionally under a prefix. Nothing is overwritten or deleted.
-    #[arg(long, value_name = "BUCKET[/PREFIX]")]
+    #[arg(long, value_name = "BUCKET[/PREFIX]", value_parser = location::path)]
     to: Option<String>,
     /// List what would change, and change nothing. With --json, print one object per line.
     #[arg(long)]
@@ -49,7 +49,7 @@ pub(super) struct RestoreArgs {
     /// Show the latest restore.
     #[arg(long, group = "action", conflicts_with_all = ["prefix", "key", "to", "dry_run", "no_wait"])]
     status: bool,
-    /// Stop the running restore. What it has changed stays.
+    /// Stop the running restore, keeping its changes so far.
     #[arg(long, group = "action", conflicts_with_all = ["prefix", "key", "to", "dry_run", "no_wait"])]
     cancel: bool,
 }

@@ -21,26 +21,26 @@ pub(super) enum SnapshotVerb {
     Create {
         #[command(flatten)]
         snapshot: NameArgs,
-        /// Keep the state at this time in the window, such as "2h ago", instead of the present.
+        /// Capture a past time within the history window, such as "2h ago".
         #[arg(long, value_name = "TIME")]
         at: Option<String>,
     },
     /// List the snapshots of a bucket.
     Ls {
-        /// Bucket name.
+        /// Bucket name, or s3://NAME.
         bucket: String,
     },
     /// List the keys that differ between two snapshots or times. With --json, print one object per line.
     Diff(DiffArgs),
-    /// Remove a snapshot, and free the data that only it holds.
+    /// Remove a snapshot, and free the data that nothing else references.
     Rm(NameArgs),
-    /// Show, set or remove the schedule by which snapshots are taken.
+    /// Show, set or remove the snapshot schedule.
     Schedule(ScheduleArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct NameArgs {
-    /// Bucket name.
+    /// Bucket name, or s3://NAME.
     bucket: String,
     /// Snapshot name: a lower-case letter, followed by letters, digits, hyphens and dots.
     name: String,
@@ -48,7 +48,7 @@ pub(super) struct NameArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct DiffArgs {
-    /// Bucket name.
+    /// Bucket name, or s3://NAME.
     bucket: String,
     /// The old state: a snapshot, or a time such as "2h ago".
     from: String,
@@ -60,7 +60,7 @@ pub(super) struct DiffArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct ScheduleArgs {
-    /// Bucket name.
+    /// Bucket name, or s3://NAME.
     bucket: String,
     /// The interval, such as 15m, 1h or 1d.
     #[arg(long, value_parser = when::parse_seconds, value_name = "DURATION", requires = "keep")]
@@ -68,7 +68,7 @@ pub(super) struct ScheduleArgs {
     /// How many scheduled snapshots to keep, or for how long, such as 24 or 7d.
     #[arg(long, value_parser = parse_keep, value_name = "COUNT_OR_DURATION", requires = "every")]
     keep: Option<Keep>,
-    /// Remove the schedule. Its snapshots stay.
+    /// Remove the schedule. Its snapshots are kept.
     #[arg(long, conflicts_with = "every")]
     off: bool,
     /// Allow a schedule that removes existing snapshots.

@@ -9,12 +9,12 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 pub(super) struct TransformArgs {
-    /// Bucket name.
+    /// Bucket name, or s3://NAME.
     bucket: String,
     /// The transform to change. Omit it to list them.
     #[arg(requires = "change")]
     name: Option<String>,
-    /// Send objects to this webhook, which `ashlar target add` has added.
+    /// Send objects to this webhook from `ashlar target add`.
     #[arg(long, group = "change", requires = "name")]
     target: Option<String>,
     /// Remove the transform.

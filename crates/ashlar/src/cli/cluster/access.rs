@@ -2,7 +2,7 @@
 
 use crate::cli::iam::Printer;
 use crate::cli::path::expanded_path;
-use crate::cli::prompt;
+use crate::cli::prompt::Confirmation;
 use crate::cli::target::{AskArgs, api, member};
 use anyhow::{Context, Result, ensure};
 use ashlar::operator::Member;
@@ -63,7 +63,11 @@ pub(crate) async fn rotate_authority(host: &Host, ask: &AskArgs) -> Result<()> {
     Printer::new(host, ask)?.show(&ROTATE_AUTHORITY, &Empty {}, |_| DONE.to_owned()).await
 }
 
-pub(crate) async fn confirm_restore(host: &Host, ask: &AskArgs) -> Result<()> {
+pub(crate) async fn confirm_restore(
+    host: &Host,
+    ask: &AskArgs,
+    prompt: Confirmation,
+) -> Result<()> {
     let member = member(host, ask)?;
     let doubt = match unchecked_disks(&member).await {
         Ok(disks) if disks.is_empty() => None,
@@ -74,7 +78,7 @@ pub(crate) async fn confirm_restore(host: &Host, ask: &AskArgs) -> Result<()> {
         let warning = format!(
             "Warning: {doubt}. If one has newer metadata than the recovery used, keys that were revoked there are valid after the confirmation."
         );
-        ensure!(prompt::continues_after(&warning)?, "nothing was changed");
+        ensure!(prompt.continues_after(&warning)?, "nothing was changed");
     }
     let confirmation = member.api().call(&CONFIRM_RESTORE, &Empty {}).await?;
     if ask.json {

@@ -2,7 +2,7 @@
 
 use crate::cli::iam::{Printer, time};
 use crate::cli::output::format::{printable, table};
-use crate::cli::prompt;
+use crate::cli::prompt::{self, Confirmation};
 use anyhow::{Result, ensure};
 use ashlar_api::refused::{self as api, RefusedEvent, RefusedEvents, Selection};
 use clap::Args;
@@ -42,9 +42,13 @@ pub(super) async fn retry(out: &Printer, request: &Selection) -> Result<()> {
     out.show(&api::RETRY_REFUSED, request, text).await
 }
 
-pub(super) async fn drop_events(out: &Printer, request: &Selection) -> Result<()> {
+pub(super) async fn drop_events(
+    out: &Printer,
+    request: &Selection,
+    confirmation: Confirmation,
+) -> Result<()> {
     let warning = "Any refused events that match will be removed permanently.";
-    ensure!(!prompt::is_interactive() || prompt::continues_after(warning)?, "nothing was dropped");
+    ensure!(!confirmation.is_needed() || prompt::continues_after(warning)?, "nothing was dropped");
     out.show(&api::DROP_REFUSED, request, |done| format!("Events dropped: {}.", done.count)).await
 }
 

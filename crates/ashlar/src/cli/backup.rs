@@ -1,4 +1,4 @@
-//! `ashlar cluster snapshot save | verify | adopt | restore | release`.
+//! `ashlar backup save | verify | adopt | restore | release`, also spelt `ashlar cluster snapshot`.
 
 use crate::cli::holds::{self, ReleaseArgs};
 use crate::cli::output::format::{as_json, bytes, table};
@@ -19,8 +19,16 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
+#[derive(Debug, Args)]
+pub(crate) struct BackupArgs {
+    #[command(flatten)]
+    pub(super) ask: AskArgs,
+    #[command(subcommand)]
+    pub(super) verb: BackupVerb,
+}
+
 #[derive(Debug, Subcommand)]
-pub(crate) enum SnapshotVerb {
+pub(crate) enum BackupVerb {
     /// Save a consistent backup of all metadata while the cluster is running.
     Save {
         /// A new or empty directory, or `-` to write a tar archive to standard output.
@@ -33,10 +41,10 @@ pub(crate) enum SnapshotVerb {
         /// The backup gets a hold, which lasts until the next backup with this option, or until it is released.
         #[arg(long)]
         keep_deleted: bool,
-        /// As --keep-deleted, but with a hold that lasts until `cluster snapshot release NAME`.
+        /// Like --keep-deleted, but with a hold that lasts until `backup release NAME`.
         #[arg(long, value_name = "NAME")]
         hold: Option<String>,
-        /// Have the node write the backup, to an absolute path on its own machine.
+        /// Write the backup on the node. DIR must be an absolute path there.
         #[arg(long)]
         on_node: bool,
     },
@@ -49,16 +57,16 @@ pub(crate) enum SnapshotVerb {
     /// Restore lost metadata from a backup
     ///
     /// This discards all changes since the backup. After a failure, use `ashlar recover`, which keeps them.
-    /// On any node that has lost its identity.json, run `ashlar cluster snapshot adopt` first.
+    /// On any node that has lost its identity.json, run `ashlar backup adopt` first.
     ///
     /// 1. Stop all nodes, including gateways.
     /// 2. On each metadata node, move away the `meta` directory next to identity.json.
     ///    Keep the file `meta.founded`.
-    /// 3. On one metadata node, run `ashlar cluster snapshot restore DIR --member MEMBER`.
+    /// 3. On one metadata node, run `ashlar backup restore DIR --member MEMBER`.
     /// 4. Start all nodes. The others resync from the restored node.
     /// 5. Run `ashlar cluster audit` to count objects whose data was deleted after the backup.
     ///
-    /// Data written after the backup stays on the disks until `ashlar cluster snapshot release --recovery`.
+    /// Data written after the backup stays on the disks until `ashlar backup release --recovery`.
     #[command(verbatim_doc_comment)]
     Restore {
         /// Backup directory.
@@ -100,7 +108,7 @@ pub(crate) struct AdoptArgs {
     seed: Option<String>,
 }
 
-/// What is said where this node knows no more of where data lies than the backup.
+/// Printed if the node has no newer data locations than the backup.
 const NO_NEWER_MAP: &str = "\
 This node has no cluster map newer than the backup. If nodes or disks were added or removed since the backup,
 do not start the node yet: copy the newest `cluster-map-*` file from another node or disk, move this node's
@@ -116,7 +124,7 @@ Next steps:
 4. Repeat later changes to keys, policies and object locks, then run `ashlar cluster confirm-restore`.
 A backup does not contain the master key. If `ashlar master-key status` reports it missing, only the root key works,
 and SSE-S3 and SSE-KMS objects are unreadable, until you run `ashlar master-key import FILE`.
-Data written after the backup stays on the disks until you run `ashlar cluster snapshot release --recovery`.
+Data written after the backup stays on the disks until you run `ashlar backup release --recovery`.
 ";
 
 const AFTER_ADOPTION: &str = "\
@@ -124,15 +132,14 @@ If the rest of the cluster is running or intact, start this node now. It resyncs
 If this is the only metadata node, or most have lost their metadata, run `ashlar recover` with --backup first.
 ";
 
-/// Does what was asked.
-pub(crate) async fn run(host: &Host, ask: &AskArgs, verb: SnapshotVerb) -> Result<()> {
+pub(crate) async fn run(host: &Host, ask: &AskArgs, verb: BackupVerb) -> Result<()> {
     match verb {
-        SnapshotVerb::Save { dir, keep_deleted, hold: Some(name), on_node } => {
-            let save = SnapshotVerb::Save { dir, keep_deleted, hold: None, on_node };
+        BackupVerb::Save { dir, keep_deleted, hold: Some(name), on_node } => {
+            let save = BackupVerb::Save { dir, keep_deleted, hold: None, on_node };
             holds::save_with(&member(host, ask)?.api(), name, Box::pin(run(host, ask, save)))
                 .await?;
         }
-        SnapshotVerb::Save { dir, keep_deleted, on_node: true, .. } => {
+        BackupVerb::Save { dir, keep_deleted, on_node: true, .. } => {
             let request = SaveSnapshot { directory: dir.display().to_string(), keep_deleted };
             let saved = member(host, ask)?.api().call(&SAVE_SNAPSHOT, &request).await?;
             match ask.json {
@@ -145,16 +152,16 @@ pub(crate) async fn run(host: &Host, ask: &AskArgs, verb: SnapshotVerb) -> Resul
                 ),
             }
         }
-        SnapshotVerb::Save { dir, keep_deleted, .. } if ask.endpoint()?.is_some() => {
+        BackupVerb::Save { dir, keep_deleted, .. } if ask.endpoint()?.is_some() => {
             ensure!(dir.as_os_str() != "-", "with --endpoint, give a directory instead of `-`");
             let (dir, api) = (std::path::absolute(dir)?, member(host, ask)?.api());
             let saved = backup::download::fetch(host, &api, &dir, keep_deleted).await?;
             print!("{}", shown(&saved, &dir, ask.json)?);
         }
-        SnapshotVerb::Save { dir, keep_deleted, .. } if dir.as_os_str() == "-" => {
+        BackupVerb::Save { dir, keep_deleted, .. } if dir.as_os_str() == "-" => {
             Box::pin(send(host, ask, keep_deleted)).await?;
         }
-        SnapshotVerb::Save { dir, keep_deleted, .. } => {
+        BackupVerb::Save { dir, keep_deleted, .. } => {
             let (dir, member) = (std::path::absolute(dir)?, member(host, ask)?);
             let saving = backup::save(host, &member, &dir);
             let saved = match keep_deleted {
@@ -163,10 +170,10 @@ pub(crate) async fn run(host: &Host, ask: &AskArgs, verb: SnapshotVerb) -> Resul
             };
             print!("{}", shown(&saved, &dir, ask.json)?);
         }
-        SnapshotVerb::Verify { dir } => {
+        BackupVerb::Verify { dir } => {
             print!("{}", shown(&backup::verify(host, &dir).await?, &dir, ask.json)?);
         }
-        SnapshotVerb::Restore { dir, map } => {
+        BackupVerb::Restore { dir, map } => {
             let node = [NodeConfig::at(host, place(ask)?)?];
             let restoring = Box::pin(backup::restore(host, &dir, place(ask)?, map.as_deref()));
             let restored = ownership::preserved(host, &node, restoring).await?;
@@ -180,13 +187,13 @@ pub(crate) async fn run(host: &Host, ask: &AskArgs, verb: SnapshotVerb) -> Resul
                 println!("\nRestored the metadata on {node}.\n{by}\n{AFTER_RESTORE}");
             }
         }
-        SnapshotVerb::Adopt(args) => adopt_here(host, ask, args).await?,
-        SnapshotVerb::Release(args) => holds::release(&member(host, ask)?, args, ask.json).await?,
+        BackupVerb::Adopt(args) => adopt_here(host, ask, args).await?,
+        BackupVerb::Release(args) => holds::release(&member(host, ask)?, args, ask.json).await?,
     }
     Ok(())
 }
 
-/// Says nothing on standard output but the backup itself.
+/// Writes only the archive to standard output.
 async fn send(host: &Host, ask: &AskArgs, keep_deleted: bool) -> Result<()> {
     let out = std::io::stdout();
     ensure!(
