@@ -54,7 +54,7 @@ use std::io::Write;
 #[derive(Debug, Parser)]
 #[command(name = "ashlar", version = ashlar_commit::version!(), about)]
 pub(crate) struct Cli {
-    /// Log format. Set ASHLAR_LOG to choose the log level, for example ASHLAR_LOG=debug.
+    /// Log format. ASHLAR_LOG sets the level, as in ASHLAR_LOG=debug.
     #[arg(long, global = true, value_enum, default_value = "text", env = "ASHLAR_LOG_FORMAT")]
     #[arg(display_order = 901)]
     pub(crate) log_format: LogFormat,

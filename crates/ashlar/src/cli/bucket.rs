@@ -50,10 +50,10 @@ enum BucketVerb {
         bucket: String,
         /// Data and parity shard counts such as 8+3, or `default`. Omit to show the current profile.
         profile: Option<String>,
-        /// Report the effect without changing anything.
+        /// Only report the effect.
         #[arg(long, requires = "profile")]
         dry_run: bool,
-        /// Allow a profile that tolerates fewer failures than the current one.
+        /// Allow a profile that tolerates fewer failures.
         #[arg(long, requires = "profile")]
         accept: bool,
         /// Show progress until the whole bucket is re-encoded.
@@ -75,7 +75,7 @@ enum BucketVerb {
     Snapshot(snapshot::SnapshotVerb),
     /// Return a bucket, or some of its keys, to a snapshot or a past time.
     ///
-    /// The restore runs in the cluster and continues after Ctrl-C. It takes a snapshot first, so it can be undone.
+    /// The restore continues after Ctrl-C. It takes a snapshot first, so it can be undone.
     Restore(restore::RestoreArgs),
     /// List, set or remove the transforms of a bucket, which `GET ?transform=NAME` applies.
     Transform(transform::TransformArgs),

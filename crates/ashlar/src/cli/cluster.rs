@@ -43,7 +43,7 @@ enum ClusterVerb {
     },
     /// List the object versions that are lost, or accept their loss.
     ///
-    /// The command scans the metadata and checks the disks. A version that an offline or failed disk may bring back is
+    /// Scans the metadata and checks the disks. A version that an offline or failed disk may bring back is
     /// unreachable: it is only counted, and never accepted.
     Lost(lost::LostArgs),
     /// The same as `ashlar backup`, which is the preferred spelling.

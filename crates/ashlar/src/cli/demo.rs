@@ -24,7 +24,7 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(crate) struct DemoArgs {
     #[command(subcommand)]
     verb: Option<DemoVerb>,
-    /// Keep the data in this directory. By default, a temporary directory is used and deleted on exit.
+    /// Data directory (default: a temporary one, deleted on exit).
     #[arg(long, global = true, value_parser = expanded_path())]
     dir: Option<PathBuf>,
     /// Run each node as a separate process, as `demo kill` and `demo start` require.
@@ -42,7 +42,7 @@ pub(crate) struct DemoArgs {
     /// Metadata storage engine: fjall or sled.
     #[arg(long, default_value = "fjall")]
     engine: String,
-    /// Use the settings and create the accounts that ceph/s3-tests needs, and print their keys. Implies --json.
+    /// Set up the settings and accounts for ceph/s3-tests, and print their keys. Implies --json.
     #[arg(long)]
     s3_tests: bool,
     /// With 2, run two clusters as a primary and a secondary site, on four S3 ports. Implies --processes.

@@ -53,7 +53,7 @@ enum DiskVerb {
     Lose {
         /// Disk ID from `disk ls`, or the disk's directory.
         disk: String,
-        /// Check whether the change is allowed, without making it.
+        /// Only check whether the change is allowed.
         #[arg(long)]
         dry_run: bool,
         /// Proceed even if data is lost. The loss is permanent unless the disk works again before it is removed.
@@ -68,20 +68,20 @@ enum DiskVerb {
         node: String,
         /// Empty directory on the node, where the new disk is mounted. With --endpoint, the path must be absolute.
         directory: String,
-        /// Check the directory and report its capacity, without adding it.
+        /// Only check the directory and report its capacity.
         #[arg(long)]
         dry_run: bool,
     },
     /// Replace a disk with a new one on the same running node.
     ///
-    /// Adds the new disk, then drains the old one, or declares it dead if it is offline. Run the command again to
+    /// Adds the new disk, then drains the old one, or declares it dead if it is offline. Repeat it to
     /// resume after an interruption.
     Replace {
         /// ID or directory of the old disk.
         disk: String,
         /// Empty directory on the node, where the new disk is mounted. With --endpoint, the path must be absolute.
         directory: String,
-        /// Report the effect without changing anything.
+        /// Only report the effect.
         #[arg(long)]
         dry_run: bool,
         /// Show progress, and remove the old disk from the cluster once it is empty. This continues after Ctrl-C.
@@ -95,7 +95,7 @@ enum DiskVerb {
     Remove {
         /// Disk ID from `disk ls`, or the disk's directory.
         disk: String,
-        /// Check whether the change is allowed, without making it.
+        /// Only check whether the change is allowed.
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]

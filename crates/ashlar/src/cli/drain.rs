@@ -17,10 +17,10 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct DrainArgs {
-    /// Report what would move and the effect on fault tolerance, without changing anything.
+    /// Only report what would move, and the effect on fault tolerance.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Show progress until the drain finishes. The drain continues after Ctrl-C.
+    /// Show progress until done. The drain continues after Ctrl-C.
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) wait: bool,
 }

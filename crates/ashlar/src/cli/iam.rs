@@ -18,7 +18,7 @@ const INPUT_BYTES_MAX: u64 = 256 << 10;
 pub(crate) struct Tenant {
     #[command(flatten)]
     pub(crate) ask: AskArgs,
-    /// Name or ID of the account. Defaults to your own.
+    /// Account name or ID (default: your own).
     #[arg(long, global = true)]
     pub(crate) account: Option<String>,
 }

@@ -31,7 +31,7 @@ enum InventoryCommand {
     },
     /// Write a report now, even if its schedule is disabled, and wait for it.
     ///
-    /// The report is written in the cluster and continues after Ctrl-C.
+    /// The report continues after Ctrl-C.
     Run {
         /// Bucket name, or s3://NAME.
         bucket: String,

@@ -38,7 +38,7 @@ enum KeyCommand {
         /// Access key ID.
         #[arg(long)]
         id: String,
-        /// File that holds the secret key, or - for standard input.
+        /// File with the secret key, or - for standard input.
         #[arg(long, value_name = "FILE")]
         secret_file: PathBuf,
     },

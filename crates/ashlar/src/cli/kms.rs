@@ -40,7 +40,7 @@ enum KmsCommand {
 
 #[derive(Debug, Args)]
 struct KeyName {
-    /// Name of the key, which clients send as the KMS key ID.
+    /// Key name, which clients send as the KMS key ID.
     name: String,
 }
 

@@ -37,7 +37,7 @@ enum MigrateCommand {
         /// File with one BUCKET/KEY per line, for objects that the source omits from listings.
         #[arg(long, value_name = "FILE")]
         keys: Option<PathBuf>,
-        /// Limit the background copy, for example 50MiB. 0 removes the limit.
+        /// Limit the background copy, such as 50MiB. 0 removes the limit.
         #[arg(long, value_name = "SIZE", value_parser = byte_rate)]
         bytes_per_second: Option<u64>,
         /// Limit the background copy. 0 removes the limit.
@@ -78,7 +78,7 @@ struct SourceArgs {
     /// Access key of the source.
     #[arg(long, env = "ASHLAR_SOURCE_ACCESS_KEY", value_name = "KEY")]
     source_access_key: String,
-    /// File that contains its secret, or - for standard input. Or set ASHLAR_SOURCE_SECRET_KEY.
+    /// File with its secret, or - for standard input. Or set ASHLAR_SOURCE_SECRET_KEY.
     #[arg(long, value_name = "FILE")]
     source_secret_file: Option<PathBuf>,
     /// PEM file of the authorities to trust for an HTTPS source.

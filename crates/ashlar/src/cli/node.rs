@@ -36,7 +36,7 @@ enum NodeVerb {
     Join(JoinArgs),
     /// Print a one-time join token. Unlike `ashlar token`, this works with --endpoint.
     Token {
-        /// Lifetime of the token in minutes.
+        /// Token lifetime in minutes.
         #[arg(long, default_value_t = 60)]
         minutes: u32,
     },
@@ -72,7 +72,7 @@ enum NodeVerb {
     Remove {
         /// Node ID (such as node-3) or name.
         node: String,
-        /// Report what prevents the removal, without changing anything.
+        /// Only report what prevents the removal.
         #[arg(long)]
         dry_run: bool,
         /// Wait for the node's drain to finish, then remove its disks and the node. This continues after Ctrl-C.

@@ -31,7 +31,7 @@ enum TargetCommand {
     Add(Box<AddArgs>),
     /// Send a test message, and fail unless the target acknowledges it. For an S3 store, test its key.
     Test {
-        /// Name of the target.
+        /// Target name.
         name: String,
     },
     /// List the targets with their backlogs and last errors.
@@ -56,7 +56,7 @@ enum TargetCommand {
     },
     /// Remove a target.
     Rm {
-        /// Name of the target.
+        /// Target name.
         name: String,
         /// Remove the target even if rules reference it or it has a backlog.
         #[arg(long)]
@@ -66,17 +66,17 @@ enum TargetCommand {
 
 #[derive(Debug, Args)]
 struct AddArgs {
-    /// Name of the target: 1 to 64 letters, digits, hyphens and underscores.
+    /// Target name: 1 to 64 letters, digits, hyphens and underscores.
     name: String,
     /// Address of the target. The scheme is http, https, kafka, kafkas, nats, natss, amqp, amqps, redis, rediss or postgres.
     url: String,
     /// For a broker: the Kafka topic, NATS subject, AMQP routing key, Redis stream or PostgreSQL table.
     #[arg(long)]
     topic: Option<String>,
-    /// The access key of an S3 store, which then receives replicas. Its secret key is the password.
+    /// Access key of an S3 store for replicas. Its secret key is the password.
     #[arg(long, value_name = "KEY")]
     store_access_key: Option<String>,
-    /// The region of an S3 store. The default is us-east-1.
+    /// Region of an S3 store (default: us-east-1).
     #[arg(long, value_name = "REGION", requires = "store_access_key")]
     store_region: Option<String>,
     /// Limit on the bytes per second sent to an S3 store, such as 50MiB.

@@ -62,7 +62,7 @@ enum PolicyCommand {
 struct Source {
     /// JSON file in AWS's policy language, or - for standard input.
     file: PathBuf,
-    /// Keep the meaning that the policy has in MinIO, by adding version actions and bucket ARNs.
+    /// Add version actions and bucket ARNs, to keep the meaning it has in MinIO.
     #[arg(long)]
     from_minio: bool,
 }
@@ -110,16 +110,16 @@ struct ExplainArgs {
     /// BUCKET or BUCKET/KEY, with or without s3://; an ARN; or *.
     #[arg(value_parser = location::path)]
     resource: String,
-    /// The request comes from this user.
+    /// Request from this user.
     #[arg(long, group = "sender")]
     user: Option<String>,
-    /// The request comes from a session of this role.
+    /// Request from a session of this role.
     #[arg(long, group = "sender")]
     role: Option<String>,
-    /// The request is signed with this access key.
+    /// Request signed with this access key.
     #[arg(long, group = "sender", value_name = "ID")]
     key: Option<String>,
-    /// The request is not signed.
+    /// Unsigned request.
     #[arg(long, group = "sender")]
     anonymous: bool,
     /// A condition key, such as aws:SourceIp=10.0.0.7. May be repeated. TLS is assumed.

@@ -27,7 +27,7 @@ enum RangeVerb {
     Move {
         /// Range ID from `range ls`, or root.
         range: String,
-        /// ID or name of the node that gives up its replica.
+        /// Node ID or name that loses its replica.
         #[arg(long, value_delimiter = ',', required_unless_present = "to")]
         from: Vec<String>,
         /// ID or name of the node that receives a replica.
@@ -44,7 +44,7 @@ enum RangeVerb {
     ///
     /// Waits for the merge to finish. Ranges created by a split are merged automatically if they stay small and idle.
     Merge {
-        /// ID of the range, from `range ls`.
+        /// Range ID from `range ls`.
         range: String,
     },
     /// Split a range in two.

@@ -39,7 +39,7 @@ pub(crate) struct RecoverArgs {
     /// Redo a recovery after finding a better source: use restore generation N, and discard all writes since that recovery.
     #[arg(long, value_name = "N")]
     from_generation: Option<u64>,
-    /// Show the plan and change nothing.
+    /// Only show the plan.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

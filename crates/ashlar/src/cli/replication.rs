@@ -42,7 +42,7 @@ enum ReplicationCommand {
         /// Also replicate permanent deletes: those of versions, and all deletes in a bucket without versioning.
         #[arg(long)]
         deletes: bool,
-        /// The storage class of the replicas.
+        /// Storage class of the replicas.
         #[arg(long, value_name = "CLASS")]
         storage_class: Option<String>,
     },

@@ -29,22 +29,22 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 #[derive(Debug, Args)]
 pub(crate) struct ServerArgs {
-    /// Data directories, one per disk; ranges such as `/mnt/disk{1...4}` are expanded. The order does not matter.
+    /// Data directories, one per disk, in any order. Ranges such as `/mnt/disk{1...4}` are expanded.
     #[arg(conflicts_with = "config")]
     pub(crate) dirs: Vec<PathBuf>,
-    /// Configuration file to use instead of directories.
+    /// Configuration file, instead of directories.
     #[arg(long)]
     pub(crate) config: Option<PathBuf>,
-    /// Address of the S3 port, as HOST:PORT (default 127.0.0.1:9000). :PORT means all IPv4 interfaces.
+    /// HOST:PORT for S3 (default 127.0.0.1:9000). :PORT means all IPv4 interfaces.
     #[arg(long, visible_alias = "address", env = "ASHLAR_LISTEN")]
     pub(crate) listen: Option<String>,
-    /// Address of the port for traffic between nodes, as HOST:PORT (default 127.0.0.1:7400; with --peers, all interfaces).
+    /// HOST:PORT for traffic between nodes (default 127.0.0.1:7400; with --peers, all interfaces).
     #[arg(long, env = "ASHLAR_INTERNAL_LISTEN")]
     pub(crate) internal_listen: Option<String>,
-    /// Address at which other nodes reach this one, if it differs from --internal-listen.
+    /// Address that other nodes connect to, if not --internal-listen.
     #[arg(long, env = "ASHLAR_ADVERTISE")]
     pub(crate) advertise: Option<String>,
-    /// Address of the console, health and metrics port, as HOST:PORT (default 127.0.0.1:7401).
+    /// HOST:PORT for the console, health checks and metrics (default 127.0.0.1:7401).
     #[arg(long, visible_alias = "console-address", env = "ASHLAR_ADMIN_LISTEN")]
     pub(crate) admin_listen: Option<String>,
     /// Node name (default: the host name; on loopback without --peers, the name of the first directory).
@@ -56,7 +56,7 @@ pub(crate) struct ServerArgs {
     /// Join the cluster of the member at this internal address on the first start.
     #[arg(long, requires = "token_file")]
     pub(crate) join: Option<String>,
-    /// File that contains a join token from `ashlar token`.
+    /// File with a join token from `ashlar token`.
     #[arg(long)]
     pub(crate) token_file: Option<PathBuf>,
     /// Append a JSON line for each request to this file.
@@ -95,7 +95,7 @@ pub(crate) struct BootstrapArgs {
     /// `node{1...4}` are expanded.
     #[arg(long, env = "ASHLAR_PEERS")]
     peers: Vec<String>,
-    /// File that contains the secret that all peers share. Or set ASHLAR_CLUSTER_SECRET or ASHLAR_CLUSTER_SECRET_FILE.
+    /// File with the secret shared by all peers. Or set ASHLAR_CLUSTER_SECRET or ASHLAR_CLUSTER_SECRET_FILE.
     #[arg(long)]
     secret_file: Option<PathBuf>,
     /// Create a new cluster in empty directories, print its ID and exit. Run this once, by hand.

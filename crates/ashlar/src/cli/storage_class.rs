@@ -32,7 +32,7 @@ enum StorageClassCommand {
         /// Allow a profile that tolerates fewer failures.
         #[arg(long)]
         accept: bool,
-        /// Show the fault tolerance without changing anything.
+        /// Only report the fault tolerance.
         #[arg(long)]
         dry_run: bool,
     },

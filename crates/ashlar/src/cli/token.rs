@@ -11,7 +11,7 @@ use std::path::PathBuf;
 pub(crate) struct TokenArgs {
     /// Configuration file or first data directory of a running node.
     member: PathBuf,
-    /// Lifetime of the token in minutes.
+    /// Token lifetime in minutes.
     #[arg(long, default_value_t = 60)]
     minutes: u64,
 }

@@ -15,10 +15,10 @@ pub(crate) struct TraceArgs {
     /// Keep printing new requests until interrupted.
     #[arg(long, short)]
     follow: bool,
-    /// Show only requests with a status of 400 or above.
+    /// Only requests with a status of 400 or above.
     #[arg(long)]
     errors: bool,
-    /// Show only requests for this bucket.
+    /// Only requests for this bucket.
     #[arg(long)]
     bucket: Option<String>,
     /// Number of past requests to show, up to 10000.

@@ -8,6 +8,7 @@
 
 mod admin;
 mod bootstrap;
+mod guidance;
 mod lifecycle;
 mod process;
 mod recover;

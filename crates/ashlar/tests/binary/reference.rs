@@ -1,7 +1,8 @@
 //! Generates `docs/reference/` and fails when a page is stale. `ASHLAR_UPDATE_DOCS=1` rewrites the pages.
 
 mod admin_api;
-pub(crate) mod cli;
+mod cli;
 mod configuration;
+pub(crate) mod help;
 mod metrics;
 mod page;

@@ -40,10 +40,10 @@ pub(super) struct RestoreArgs {
     /// Copy the objects to an existing bucket, optionally under a prefix. Nothing is overwritten or deleted.
     #[arg(long, value_name = "BUCKET[/PREFIX]", value_parser = location::path)]
     to: Option<String>,
-    /// List what would change, and change nothing. With --json, print one object per line.
+    /// Only list what would change. With --json, print one object per line.
     #[arg(long)]
     dry_run: bool,
-    /// Return once the restore, or the last part of a long list of keys, has started.
+    /// Return once the restore (or the last part of a long key list) has started.
     #[arg(long, conflicts_with = "dry_run")]
     no_wait: bool,
     /// Show the latest restore.

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct RotateArgs {
-    /// Keep the old key valid for this long, for example 1h. By default it stops working at once.
+    /// Keep the old key valid this long, such as 1h (default: revoke it immediately).
     #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
     overlap: Option<Duration>,
     /// Read the new key from a file in the format of root.json, instead of generating one.

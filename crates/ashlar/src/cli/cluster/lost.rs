@@ -22,7 +22,7 @@ pub(super) struct LostArgs {
     /// Only this version.
     #[arg(long, requires = "key")]
     version_id: Option<String>,
-    /// Include versions that are unreadable because of bad sectors on disks that otherwise work.
+    /// Include versions made unreadable by bad sectors on otherwise working disks.
     #[arg(long)]
     unreadable: bool,
     /// Stop after this many versions, and print a token for --after.

@@ -17,16 +17,16 @@ pub(crate) struct JoinArgs {
     /// Data directories, one per disk. The first also holds the node's identity and metadata.
     #[arg(conflicts_with = "config", required_unless_present = "config")]
     dirs: Vec<PathBuf>,
-    /// File containing a token from `ashlar token`. Overrides join.token_file.
+    /// File with a token from `ashlar token`. Overrides join.token_file.
     #[arg(long, required_unless_present = "config")]
     token_file: Option<PathBuf>,
-    /// Read the configuration from this file instead of listing directories.
+    /// Configuration file, instead of directories.
     #[arg(long)]
     config: Option<PathBuf>,
     /// Listen address (host:port) for traffic between nodes.
     #[arg(long)]
     internal_listen: Option<String>,
-    /// Address that other nodes connect to, if different from --internal-listen.
+    /// Address that other nodes connect to, if not --internal-listen.
     #[arg(long)]
     advertise: Option<String>,
     /// Node name.

@@ -9,15 +9,15 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 pub(super) struct SelectionArgs {
-    /// Name of the target.
+    /// Target name.
     name: String,
-    /// Only the events of this bucket.
+    /// Only events of this bucket.
     #[arg(long)]
     bucket: Option<String>,
-    /// Only the events of this key.
+    /// Only events of this key.
     #[arg(long)]
     key: Option<String>,
-    /// Only the events of this key and later ones.
+    /// Only events of this key and later ones.
     #[arg(long, value_name = "KEY", conflicts_with = "key")]
     start_key: Option<String>,
 }

@@ -1,8 +1,21 @@
 //! The admin API reference, generated from the OpenAPI document.
 
-use super::page::{assert_current, row};
+use super::page::{assert_current, item};
 use ashlar_api::PREFIX;
 use serde_json::Value;
+
+/// Each scope, and how it checks the policy action.
+const SCOPES: [(&str, &str); 3] = [
+    (
+        "cluster",
+        "The action is checked on the resource `*`, and the caller must belong to the first account.",
+    ),
+    (
+        "account",
+        "The action is checked on the resource `*`. The operation acts within the caller's account.",
+    ),
+    ("resource", "The action is checked on the subject of the request."),
+];
 
 #[test]
 fn the_page_is_current() {
@@ -10,17 +23,15 @@ fn the_page_is_current() {
     specs.sort_by_key(|spec| spec.path);
     let document = ashlar_api::openapi(&specs);
     let mut page = include_str!("admin_api.txt").to_owned();
+    let mut sections = SCOPES.map(|(scope, check)| format!("\n### Scope `{scope}`\n\n{check}\n\n"));
     for spec in specs {
         let (method, path) = (spec.method.as_str(), spec.path);
         let operation = &document["paths"][format!("{PREFIX}{path}")][method.to_lowercase()];
-        page += &row(&[
-            &format!("`{method} {path}`"),
-            spec.summary,
-            &fields(operation),
-            &format!("`{}`", spec.action),
-            operation["x-scope"].as_str().unwrap(),
-        ]);
+        let scope = SCOPES.iter().position(|(scope, _)| operation["x-scope"] == *scope).unwrap();
+        let description = format!("{}. `{}`", spec.summary, spec.action);
+        sections[scope] += &item(&format!("{method} {path}"), &[&fields(operation)], &description);
     }
+    page += &sections.concat();
     assert_current("admin-api.md", &page);
 }
 

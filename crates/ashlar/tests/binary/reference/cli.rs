@@ -1,21 +1,18 @@
-//! The command reference, generated from `--help`.
+//! The command reference, generated from `--help`. It omits the examples, and describes repeated arguments once.
 
-use super::page::{assert_current, repository, row, sources};
-use crate::support::Machine;
-use std::collections::BTreeSet;
+use super::help::{Entry, Help};
+use super::page::{assert_current, item, repository, sources};
+use std::collections::{BTreeMap, BTreeSet};
 
 const INTRODUCTION: &str = "\
 # Command reference
 
-Commands exit with status 0 on success, 1 on failure and 2 on a usage error. Scripts should use `--json`: its fields
-are kept across releases, while tables and messages may change.
+`ashlar COMMAND --help` shows examples. The exit status is 0 on success, 1 on failure and 2 on a usage error. Scripts
+should use `--json`: its fields are kept across releases, while tables and messages may change.
 
-## Environment variables
-
-Variables that set an option are listed with that option. The others are:
-
-| Variable | Description |
-|---|---|
+`list` means `ls`, and `rm`, `remove` and `delete` are interchangeable. `<BUCKET>` is a name or `s3://NAME`. An argument
+that a section uses repeatedly is described at its first use, and again only if its meaning changes. `$NAME` is the
+environment variable that sets an option.
 ";
 
 const VARIABLES: &[(&str, &str)] = &[
@@ -24,177 +21,177 @@ const VARIABLES: &[(&str, &str)] = &[
         "Secret for `--peers`. This and the root keys can be read from a file: add `_FILE` to the name.",
     ),
     ("ASHLAR_LOG", "Log filter: a level such as `debug`, or a list such as `warn,ashlar=info`."),
-    ("ASHLAR_PEER_SECRET_KEY", "For `ashlar site pair`, in place of `--peer-secret-file`."),
-    ("ASHLAR_RESTART_DISKS", "Set by the server when it restarts itself. Do not set it."),
-    ("ASHLAR_RESTART_KEYS", "Set by the server when it restarts itself. Do not set it."),
+    ("ASHLAR_RESTART_DISKS", "Internal; do not set it."),
+    ("ASHLAR_RESTART_KEYS", "Internal; do not set it."),
     ("ASHLAR_ROOT_ACCESS_KEY", "Root access key of a new cluster. Generated if unset."),
     ("ASHLAR_ROOT_SECRET_KEY", "Root secret key of a new cluster. Set both keys or neither."),
-    ("ASHLAR_SOURCE_SECRET_KEY", "Secret key of the store that `ashlar migrate` copies from."),
-    ("ASHLAR_TARGET_PASSWORD", "For `ashlar target add`, in place of `--password-file`."),
-    (
-        "ASHLAR_TARGET_SIGNING_SECRET",
-        "For `ashlar target add`, in place of `--signing-secret-file`.",
-    ),
-    ("ASHLAR_VAULT_TOKEN", "Token for `--vault-key`, in place of `--vault-token-file`."),
 ];
 
-/// Sets of options that are described once: the title, a command that has them, and their flags.
-const OPTION_SETS: [(&str, &str, &str); 2] = [
-    (
-        "Client options",
-        "ashlar status",
-        "--member --json --endpoint --access-key --secret-key --session-token --ca-file",
-    ),
-    (
-        "External key options",
-        "ashlar server",
-        "--master-key-file --previous-master-key-file --vault-key --vault-token-file --vault-ca-file",
-    ),
+/// Variables that replace a file with a secret. The help of the file's option names them.
+const SECRET_VARIABLES: [&str; 5] = [
+    "ASHLAR_PEER_SECRET_KEY",
+    "ASHLAR_SOURCE_SECRET_KEY",
+    "ASHLAR_TARGET_PASSWORD",
+    "ASHLAR_TARGET_SIGNING_SECRET",
+    "ASHLAR_VAULT_TOKEN",
 ];
 
-/// The name and description of an argument or option.
-type Entry = (String, String);
+/// The description of `<BUCKET>` that the introduction covers.
+const BUCKET_HELP: &str = "Bucket name, or s3://NAME";
+/// Its subcommands are described under `ashlar backup`.
+const OLD_SPELLING: &str = "ashlar cluster snapshot ";
 
-/// The `--help` output of one command.
-pub(crate) struct Help {
-    /// For example `ashlar node ls`.
-    pub(crate) command: String,
-    pub(crate) text: String,
+/// Options that are described once for the whole page.
+struct SharedOptions {
+    global: Vec<Entry>,
+    connection: Vec<Entry>,
+    external_key: Vec<Entry>,
 }
 
-impl Help {
-    /// Every command, each before its subcommands.
-    pub(crate) fn all() -> Vec<Self> {
-        Self::below(&Machine::new(), &["ashlar"])
+impl SharedOptions {
+    fn new(all: &[Help]) -> Self {
+        let help = |command: &str| all.iter().find(|help| help.command == command).unwrap();
+        let status = help("ashlar status");
+        let mut connection = status.entries("Connection options:");
+        connection.extend(status.options().into_iter().filter(|(name, _)| name == "--json"));
+        Self {
+            global: help("ashlar").options(),
+            connection,
+            external_key: help("ashlar server").entries("External key options:"),
+        }
     }
 
-    fn below(machine: &Machine, words: &[&str]) -> Vec<Self> {
-        let output =
-            machine.command(&words[1..]).arg("--help").env("NO_COLOR", "1").output().unwrap();
-        assert!(output.status.success(), "{words:?}");
-        let text = String::from_utf8(output.stdout).unwrap();
-        let help = Self { command: words.join(" "), text };
-        let below = |(name, _): &(String, String)| Self::below(machine, &[words, &[name]].concat());
-        let subcommands: Vec<Self> = help.entries("Commands:").iter().flat_map(below).collect();
-        std::iter::once(help).chain(subcommands).collect()
+    fn markdown(&self, all: &[Help]) -> String {
+        let offline = all.iter().filter(|help| depth(help) == 1 && !has(help, &self.connection));
+        let offline: Vec<String> =
+            offline.map(|help| format!("`{}`", short(&help.command))).collect();
+        format!(
+            "\n## Global options\n{}\n## Connection options\n\nFor all commands except {}.\n{}\n## External key options\n{}",
+            list(&self.global),
+            offline.join(", "),
+            list(&self.connection),
+            list(&self.external_key)
+        )
     }
 
-    /// The names and descriptions under a heading, in either of clap's layouts. Omits `help` itself.
-    pub(crate) fn entries(&self, heading: &str) -> Vec<(String, String)> {
-        let section = self.text.lines().skip_while(|line| *line != heading).skip(1);
-        let lines = section.filter(|line| !line.trim().is_empty());
-        let mut entries: Vec<(String, String)> = Vec::new();
-        for line in lines.take_while(|line| line.starts_with(' ')) {
-            let text = line.trim();
-            if line.starts_with("        ") {
-                let (_, description) = entries.last_mut().unwrap();
-                *description = format!("{description} {text}").trim().to_owned();
-            } else {
-                let (name, description) = text.split_once("  ").unwrap_or((text, ""));
-                entries.push((name.to_owned(), description.trim().to_owned()));
+    fn contains(&self, entry: &Entry) -> bool {
+        [&self.global, &self.connection, &self.external_key].iter().any(|set| set.contains(entry))
+    }
+}
+
+/// Renders a top-level command and its subcommands.
+struct Section<'a> {
+    shared: &'a SharedOptions,
+    /// The options that all subcommands accept.
+    inherited: Vec<Entry>,
+    /// The latest description of each argument.
+    described: BTreeMap<String, String>,
+}
+
+impl<'a> Section<'a> {
+    fn markdown(commands: &[&Help], shared: &'a SharedOptions) -> String {
+        let (top, subcommands) = commands.split_first().unwrap();
+        let mut inherited = top.options();
+        inherited.retain(|entry| {
+            !shared.contains(entry)
+                && !subcommands.is_empty()
+                && subcommands.iter().all(|help| help.options().contains(entry))
+        });
+        let mut text = format!("\n## {}\n", top.command);
+        if !inherited.is_empty() {
+            text += &format!("\nFor all subcommands:\n{}", list(&inherited));
+        }
+        let mut section = Self { shared, inherited, described: BTreeMap::new() };
+        text.extend(commands.iter().map(|help| section.command(help)));
+        text
+    }
+
+    fn command(&mut self, help: &Help) -> String {
+        let mut usage = help.usage();
+        // The one-line summary of a group only repeats its subcommands.
+        let is_summary = usage.ends_with("<COMMAND>") && !help.about().contains('\n');
+        if is_summary && help.command != OLD_SPELLING.trim_end() {
+            return String::new();
+        }
+        let mut entries = Vec::new();
+        for entry in [help.positionals(), help.options()].concat() {
+            let (name, description) = entry.clone();
+            assert!(!description.is_empty(), "{} {name} has no help", help.command);
+            if self.shared.contains(&entry) || self.inherited.contains(&entry) {
+                continue;
+            }
+            let previous = self.described.insert(name.clone(), description.clone());
+            if previous.as_deref().unwrap_or(BUCKET_HELP) != description {
+                entries.push(entry);
+            } else if !usage.contains(&name) {
+                usage += &format!(" [{}]", spelling(&name));
             }
         }
-        entries.retain(|(name, _)| name != "help" && name != "-h, --help");
-        entries
-    }
-
-    fn arguments(&self) -> Vec<Entry> {
-        [self.entries("Arguments:"), self.entries("Options:")].concat()
-    }
-
-    fn is_below(&self, other: &Self) -> bool {
-        self.command.strip_prefix(other.command.as_str()).is_some_and(|rest| rest.starts_with(' '))
-    }
-
-    fn has_option(&self, name: &str) -> bool {
-        self.entries("Options:").iter().any(|(option, _)| option == name)
-    }
-
-    /// Whether this command has subcommands, and shares the option with all of them.
-    fn shares_option(&self, name: &str, all: &[Self]) -> bool {
-        let mut below = all.iter().filter(|help| help.is_below(self)).peekable();
-        self.has_option(name) && below.peek().is_some() && below.all(|help| help.has_option(name))
-    }
-
-    /// The command's section, without the options that an enclosing command describes.
-    fn markdown(&self, all: &[Self], sets: &[OptionSet]) -> String {
-        let (about, rest) = self.text.split_once("Usage: ").unwrap();
-        let about = about.trim_end();
-        let usage = rest.split("\n\n").next().unwrap().replace(" [OPTIONS]", "");
-        assert!(!usage.contains('\n'), "{} has several usage lines", self.command);
-        let mut text = if self.command.split(' ').count() > 2 {
-            format!("\n### `{usage}`\n\n{about}\n")
-        } else {
-            format!("\n## {}\n\n{about}\n\n`{usage}`\n", self.command)
-        };
-        let mut entries = self.arguments();
-        for (name, description) in &entries {
-            assert!(!description.is_empty(), "{} {name} has no help", self.command);
-        }
-        for parent in all.iter().filter(|help| self.is_below(help)) {
-            entries.retain(|(name, _)| !parent.shares_option(name, all));
-        }
-        let (shared, own): (Vec<Entry>, Vec<Entry>) =
-            entries.into_iter().partition(|(name, _)| self.shares_option(name, all));
-        text += &list(own, sets);
-        if !shared.is_empty() {
-            text += "\nShared with all subcommands:\n";
-            text += &list(shared, sets);
+        let mut text =
+            format!("\n**`{}`**: {}\n{}", short(&usage), prose(help.about()), list(&entries));
+        if has(help, &self.shared.external_key) {
+            text += "- [External key options](#external-key-options)\n";
         }
         text
     }
 }
 
-struct OptionSet {
-    title: &'static str,
-    entries: Vec<Entry>,
+/// 1 for a top-level command.
+fn depth(help: &Help) -> usize {
+    help.command.matches(' ').count()
 }
 
-impl OptionSet {
-    fn new(title: &'static str, help: &Help, flags: &str) -> Self {
-        let mut entries = help.arguments();
-        entries
-            .retain(|(name, _)| flags.split(' ').any(|flag| name.split(' ').next() == Some(flag)));
-        assert_eq!(
-            entries.len(),
-            flags.split(' ').count(),
-            "{} lacks one of {flags}",
-            help.command
-        );
-        Self { title, entries }
-    }
+fn has(help: &Help, set: &[Entry]) -> bool {
+    let options = help.options();
+    set.iter().all(|entry| options.contains(entry))
+}
 
-    fn markdown(&self) -> String {
-        format!("\n## {}\n{}", self.title, list(self.entries.clone(), &[]))
+fn short(command: &str) -> &str {
+    command.strip_prefix("ashlar ").unwrap()
+}
+
+/// Joins paragraphs, unless the text has its own line breaks.
+fn prose(about: &str) -> String {
+    let joined = about.replace("\n\n", " ");
+    if joined.contains('\n') { about.to_owned() } else { joined }
+}
+
+/// Turns `--limit <COUNT>` into `--limit=COUNT`.
+fn spelling(name: &str) -> String {
+    match name.split_once(" <") {
+        Some((flag, value)) => format!("{flag}={}", value.replace('>', "")),
+        None => name.to_owned(),
     }
 }
 
-/// A Markdown list of the entries, with a link in place of each complete set.
-fn list(mut entries: Vec<Entry>, sets: &[OptionSet]) -> String {
-    let mut links = Vec::new();
-    for set in sets {
-        if set.entries.iter().all(|entry| entries.contains(entry)) {
-            entries.retain(|entry| !set.entries.contains(entry));
-            let anchor = set.title.to_lowercase().replace(' ', "-");
-            links.push(format!("- [{}](#{anchor})", set.title));
-        }
-    }
-    let items =
-        entries.iter().map(|(name, help)| format!("- `{name}`: {}", help.replace("=]", "]")));
-    let items: Vec<String> = items.chain(links).collect();
-    if items.is_empty() { String::new() } else { format!("\n{}\n", items.join("\n")) }
+fn list(entries: &[Entry]) -> String {
+    let line = |(name, help): &Entry| {
+        let help = help.replace("[possible values: ", "[values: ");
+        let Some((before, rest)) = help.split_once(" [env: ") else {
+            return item(&spelling(name), &[], &help);
+        };
+        let (variable, after) = rest.split_once(']').unwrap();
+        let variable = variable.split('=').next().unwrap();
+        item(&spelling(name), &[&format!("`${variable}`")], &format!("{before}{after}"))
+    };
+    let lines: String = entries.iter().map(line).collect();
+    if lines.is_empty() { lines } else { format!("\n{lines}") }
 }
 
 #[test]
 fn the_page_is_current() {
-    let mut page = INTRODUCTION.to_owned();
-    page.extend(VARIABLES.iter().map(|(name, help)| row(&[&format!("`{name}`"), help])));
     let all = Help::all();
-    let sets = OPTION_SETS.map(|(title, command, flags)| {
-        OptionSet::new(title, all.iter().find(|help| help.command == command).unwrap(), flags)
-    });
-    page.extend(sets.iter().map(OptionSet::markdown));
-    page.extend(all.iter().map(|help| help.markdown(&all, &sets)));
+    let shared = SharedOptions::new(&all);
+    let mut page = INTRODUCTION.to_owned() + &shared.markdown(&all);
+    page += "\n## Environment variables\n\nBesides those listed with an option:\n\n";
+    page.extend(VARIABLES.iter().map(|(name, help)| item(name, &[], help)));
+    let commands: Vec<&Help> =
+        all[1..].iter().filter(|help| !help.command.starts_with(OLD_SPELLING)).collect();
+    let sections = commands.chunk_by(|_, next| depth(next) > 1);
+    page.extend(sections.map(|commands| Section::markdown(commands, &shared)));
+    for name in SECRET_VARIABLES {
+        assert!(page.contains(&format!("Or set {name}")), "no help names {name}");
+    }
     assert_current("cli.md", &page);
 }
 
@@ -206,5 +203,5 @@ fn every_environment_variable_is_listed() {
     let sets_option = |name: &str| code.contains(&format!("env = \"{name}\""));
     let read: BTreeSet<&str> =
         code.split('"').filter(is_name).filter(|name| !sets_option(name)).collect();
-    assert_eq!(read, VARIABLES.iter().map(|(name, _)| *name).collect());
+    assert_eq!(read, VARIABLES.iter().map(|(name, _)| *name).chain(SECRET_VARIABLES).collect());
 }

@@ -1,7 +1,7 @@
 //! The configuration reference. Types and descriptions come from the source of the configuration structs; the defaults and the
 //! list of keys come from the parser.
 
-use super::page::{assert_current, repository, row, sources};
+use super::page::{assert_current, item, repository, sources};
 use ashlar::config::NodeConfig;
 use bytesize::ByteSize;
 use std::time::Duration;
@@ -12,8 +12,8 @@ const INTRODUCTION: &str = "\
 
 `ashlar server --config FILE` reads one TOML file at start. Unknown keys are errors, and command-line options override
 the file. Sizes and durations are integers (bytes, seconds) or strings with a unit, such as `\"10GiB\"` and `\"30s\"`.
-Every section is optional; a key marked *required* must be set if its
-section is present.
+Keys are shown with their defaults, if they have one. Every section is optional; a key marked *required* must be set if
+its section is present.
 ";
 
 /// Every required key, and no other.
@@ -130,28 +130,40 @@ impl Section {
         table.get(0).unwrap_or(table).get(key)
     }
 
-    fn default_of(&self, key: &Field) -> String {
+    fn item(&self, key: &Field) -> String {
         let (minimal, name): (Value, _) = (toml::from_str(MINIMAL).unwrap(), &key.name);
+        let toml_type = key.toml_type();
         if self.get(&minimal, name).is_some() {
-            return "*required*".to_owned();
+            return item(name, &[&toml_type, "*required*"], &key.description);
         }
+        let Some(default) = self.default_of(key) else {
+            return item(name, &[&toml_type], &key.description);
+        };
+        let note = match default.parse::<u64>() {
+            Ok(count @ 1024..) if name.contains("bytes") => ByteSize(count).to_string(),
+            Ok(count @ 61..) if name.ends_with("seconds") => {
+                humantime::format_duration(Duration::from_secs(count)).to_string()
+            }
+            // Other defaults show their type.
+            _ if ["[]", "{}"].contains(&default.as_str()) || toml_type.contains("path") => {
+                toml_type
+            }
+            _ => String::new(),
+        };
+        item(&format!("{name} = {default}"), &[&note], &key.description)
+    }
+
+    fn default_of(&self, key: &Field) -> Option<String> {
         let config: NodeConfig = toml::from_str(MINIMAL).unwrap();
-        match self.get(&Value::try_from(&config).unwrap(), name) {
-            Some(&Value::Integer(count @ 1024..)) if name.contains("bytes") => {
-                format!("`{count}` ({})", ByteSize(count.unsigned_abs()))
-            }
-            Some(&Value::Integer(count @ 61..)) if name.ends_with("seconds") => {
-                let duration = Duration::from_secs(count.unsigned_abs());
-                format!("`{count}` ({})", humantime::format_duration(duration))
-            }
-            Some(value) => format!("`{value}`"),
-            None if key.rust_type.starts_with("Option<") => "unset".to_owned(),
+        match self.get(&Value::try_from(&config).unwrap(), &key.name) {
+            Some(value) => Some(value.to_string()),
+            None if key.rust_type.starts_with("Option<") => None,
             // not serialized at its default, so that older releases can read the file
             None => {
                 let debug = format!("{config:#?}");
                 let table = debug.split_once(self.field.element()).unwrap().1;
-                let value = table.split_once(&format!(" {name}: ")).unwrap().1;
-                format!("`{}`", value.split_once(",\n").unwrap().0)
+                let value = table.split_once(&format!(" {}: ", key.name)).unwrap().1;
+                Some(value.split_once(",\n").unwrap().0.to_owned())
             }
         }
     }
@@ -164,11 +176,8 @@ fn the_page_is_current() {
         if !section.path.is_empty() {
             page += &format!("\n## `{}`\n\n{}\n", section.header(), section.field.description);
         }
-        page += "\n| Key | Type | Default | Description |\n|---|---|---|---|\n";
-        for key in &section.keys {
-            let name = format!("`{}`", key.name);
-            page += &row(&[&name, &key.toml_type(), &section.default_of(key), &key.description]);
-        }
+        page += "\n";
+        page.extend(section.keys.iter().map(|key| section.item(key)));
     }
     assert_current("configuration.md", &page);
 }

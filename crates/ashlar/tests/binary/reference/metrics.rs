@@ -1,6 +1,6 @@
 //! The metrics reference, generated from the help that `/metrics` serves.
 
-use super::page::{assert_current, repository, row, sources};
+use super::page::{assert_current, item, repository, sources};
 use ashlar_admin::metric_help;
 use std::collections::BTreeSet;
 
@@ -14,15 +14,22 @@ that leads the root range; `ashlar range ls` shows it.
 Each node also keeps 24 hours of its main series at one-minute resolution, at `/api/v1/history?series=NAME`.
 An unknown name returns the list of available series.
 
-| Name | Type | Labels | Description |
-|---|---|---|---|
+Labels are in braces. Only the root leader reports the metrics marked *leader*.
+
 ";
+
+const BY_LEADER: &str = " Reported by the root leader.";
 
 #[test]
 fn the_page_is_current() {
     let mut page = INTRODUCTION.to_owned();
     for metric in metric_help() {
-        page += &row(&[&format!("`{}`", metric.name), metric.kind, metric.labels, metric.help]);
+        let name = match metric.labels.replace(", ", ",") {
+            labels if labels.is_empty() => metric.name.to_owned(),
+            labels => format!("{}{{{labels}}}", metric.name),
+        };
+        let reporter = if metric.help.contains(BY_LEADER) { "leader" } else { "" };
+        page += &item(&name, &[metric.kind, reporter], &metric.help.replace(BY_LEADER, ""));
     }
     assert_current("metrics.md", &page);
 }

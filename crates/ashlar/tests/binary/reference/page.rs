@@ -20,9 +20,11 @@ pub(super) fn sources(path: &Path) -> String {
     }
 }
 
-pub(super) fn row(cells: &[&str]) -> String {
-    let cells: Vec<String> = cells.iter().map(|cell| cell.replace('|', "\\|")).collect();
-    format!("| {} |\n", cells.join(" | "))
+/// A list item: the name as code, the notes that are not empty in parentheses, and the description.
+pub(super) fn item(name: &str, notes: &[&str], description: &str) -> String {
+    let notes: Vec<&str> = notes.iter().copied().filter(|note| !note.is_empty()).collect();
+    let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join(", ")) };
+    format!("- `{name}`{notes}: {description}\n")
 }
 
 pub(super) fn assert_current(name: &str, text: &str) {

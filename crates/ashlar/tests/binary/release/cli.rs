@@ -2,7 +2,7 @@
 
 use super::json;
 use super::pins::assert_kept;
-use crate::reference::cli::Help;
+use crate::reference::help::Help;
 use crate::support::{Machine, Process};
 use std::collections::BTreeSet;
 
@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 fn commands_arguments_and_defaults_are_kept() {
     let mut current = BTreeSet::new();
     for help in Help::all() {
-        let positional = help.entries("Arguments:").into_iter().zip(1..);
+        let positional = help.positionals().into_iter().zip(1..);
         let positional = positional.map(|((name, text), place)| (format!("#{place} {name}"), text));
-        for (name, text) in positional.chain(help.entries("Options:")) {
+        for (name, text) in positional.chain(help.options()) {
             // the placeholder of a value may be renamed
             let (flags, value) = name.split_at(name.find(['<', '[']).unwrap_or(name.len()));
             let value = value.replace(|c: char| c.is_alphabetic() || "_:".contains(c), "");
