@@ -12,7 +12,7 @@ from model import Name, Unavailable
 from store import Store, has_sound_disk, last_words, note
 
 # The remedies of `status` that need no decision and no new hardware.
-REMEDIES = re.compile(r"`ashlar (disk remove \w+|cluster audit|cluster confirm-restore|cluster snapshot release)`")
+REMEDIES = re.compile(r"`ashlar (disk remove \w+|cluster audit|cluster confirm-restore|(?:backup|cluster snapshot) release)`")
 # The advice to restart a node is followed once, and only if the problem lasts.
 RESTART_AFTER_SECONDS = 15
 
@@ -126,7 +126,7 @@ def follow_remedies(store: Store, status: Any, restart_at: dict[Node, float]) ->
 
 
 def is_wanted(store: Store, command: str) -> bool:
-    return command not in store.postponed
+    return command.replace("backup release", "cluster snapshot release") not in store.postponed
 
 
 def identify_disks(store: Store, status: Any) -> None:

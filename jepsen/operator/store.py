@@ -121,7 +121,7 @@ class Store:
             note(f"repeat the command with {flags}")
             output = self.run(*words, *flags.split())
         detail(output)
-        self.next_steps = re.findall("ashlar (cluster confirm-restore|cluster snapshot release[^`]*)", output)
+        self.next_steps = re.findall("ashlar (cluster confirm-restore|(?:backup|cluster snapshot) release[^`]*)", output)
         self.recoveries += 1
         if "--from-generation" in output and "No acknowledged write is lost" not in output:
             self.traffic.allow_rollback(self.traffic.last_write() - LOSS_SECONDS_MAX)
