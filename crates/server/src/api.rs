@@ -39,7 +39,7 @@ mod session;
 pub(crate) mod site_port;
 mod site_problems;
 mod sites;
-mod status;
+pub(crate) mod status;
 mod storage_classes;
 pub(crate) mod stored_bytes;
 mod target_problems;

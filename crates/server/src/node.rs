@@ -247,13 +247,13 @@ impl RunningNode {
         self.config.dir.clone()
     }
 
-    /// The cluster's profile, usable capacity and fault tolerance in one line; `None` if the cluster does not answer.
+    /// The cluster's profile, free space and fault tolerance in one line; `None` if the cluster does not answer.
     pub async fn describe_storage(&self) -> Option<String> {
         // The replies tell which disks work, and on which devices they are.
         self.client.tell_epoch().await;
         let replicas = self.client.replicas_now().await.ok()?;
         let copies = self.copies.as_deref().map_or(1, Copies::count);
-        summary::storage(&self.client, &replicas, copies, self.config.data.reserve_bytes)
+        summary::storage(&self.client, &replicas, copies).await
     }
 
     /// The root key, where this start has made it.

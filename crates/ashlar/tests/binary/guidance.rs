@@ -52,3 +52,19 @@ fn a_prefix_is_given_either_in_the_path_or_separately() {
         assert!(error.contains("not both"), "{error}");
     }
 }
+
+#[test]
+fn the_banner_and_status_agree_on_free_space() {
+    let machine = Machine::new();
+    let mut node = machine.start(&["d"]);
+    node.wait_until(|node| node.stdout().contains("Console:"));
+    let status = succeeds(&mut machine.command(&["status", "--member", "d"]));
+    let size = |text: &str, before: &str, after: &str| {
+        let size = text.split_once(after).unwrap().0.rsplit_once(before).unwrap().1;
+        size.parse::<bytesize::ByteSize>().unwrap().as_u64()
+    };
+    let announced = size(&node.stdout(), ", ", " usable");
+    let reported = size(&status, "about ", " for objects");
+    // Other tests write to the same file system.
+    assert!(announced.abs_diff(reported) < reported / 10 + (1 << 30), "{}{status}", node.stdout());
+}

@@ -286,7 +286,7 @@ fn node_status(
     NodeStatus { node, name, zone, roles, address, online, draining, health }
 }
 
-fn capacity(disks: &[DiskInfo], profile: Option<Profile>) -> Capacity {
+pub(crate) fn capacity(disks: &[DiskInfo], profile: Option<Profile>) -> Capacity {
     let online = || disks.iter().filter(|disk| disk.free_bytes.is_some() && disk.state != "dead");
     let writable = online().filter(|disk| !disk.state.starts_with("drain"));
     let free: Vec<u64> = writable.filter_map(|disk| disk.free_bytes).collect();

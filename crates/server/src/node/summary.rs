@@ -1,16 +1,17 @@
-//! The line about capacity and fault tolerance that a node prints when it is ready.
+//! The line about free space and fault tolerance that a node prints when it is ready.
 
+use crate::api::status::capacity;
 use crate::member::duties::without_failed_disks;
+use crate::operator::{Overview, views};
 use ashlar_client::Client;
 use ashlar_placement::Planner;
-use ashlar_types::ReplicaDirectory;
+use ashlar_types::{ClusterMap, Profile, ReplicaDirectory};
 use bytesize::ByteSize;
 
-pub(super) fn storage(
+pub(super) async fn storage(
     client: &Client,
     replicas: &ReplicaDirectory,
     copies: usize,
-    reserve_bytes: u64,
 ) -> Option<String> {
     let map = &without_failed_disks(client, &client.map());
     let profile = map.wide?;
@@ -32,14 +33,20 @@ pub(super) fn storage(
     } else {
         format!("survives the loss of {}", losses.join(" or "))
     };
-    let smallest = map.disks.values().map(|disk| disk.capacity_bytes).min()?;
-    let reserve_bytes = ashlar_node::fitted_reserve(reserve_bytes, smallest);
+    let free_bytes = usable_free_bytes(client, profile).await;
     Some(format!(
-        "Storage: profile {}+{}, {} usable; data {data}; metadata {metadata}",
+        "Storage: profile {}+{}, {} usable free space; data {data}; metadata {metadata}",
         profile.data,
         profile.parity,
-        ByteSize(ashlar_placement::usable_bytes(map, profile, reserve_bytes))
+        ByteSize(free_bytes)
     ))
+}
+
+/// The figure that `ashlar status` reports. The size of the disks would overstate it, because other files may share them.
+async fn usable_free_bytes(client: &Client, profile: Profile) -> u64 {
+    let map = ClusterMap::clone(&client.map());
+    let nodes = Box::pin(client.ping_nodes(&map)).await;
+    capacity(&views::disks(&Overview { map, nodes }), Some(profile)).usable_free_bytes
 }
 
 fn counted(count: usize, noun: &str) -> String {
