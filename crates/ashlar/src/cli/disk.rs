@@ -4,8 +4,9 @@ mod add;
 mod replace;
 
 use crate::cli::drain::{self, DrainArgs, How};
+use crate::cli::output;
+use crate::cli::prompt::{self, Confirmation};
 use crate::cli::target::{AskArgs, member};
-use crate::cli::{output, prompt};
 use anyhow::{Result, ensure};
 use ashlar::config::paths;
 use ashlar::disk_change::{DiskStep, slots_on};
@@ -52,7 +53,7 @@ enum DiskVerb {
     Lose {
         /// Disk ID from `disk ls`, or the disk's directory.
         disk: String,
-        /// Check whether the change is allowed, without making it.
+        /// Only check whether the change is allowed.
         #[arg(long)]
         dry_run: bool,
         /// Proceed even if data is lost. The loss is permanent unless the disk works again before it is removed.
@@ -67,20 +68,20 @@ enum DiskVerb {
         node: String,
         /// Empty directory on the node, where the new disk is mounted. With --endpoint, the path must be absolute.
         directory: String,
-        /// Check the directory and report its capacity, without adding it.
+        /// Only check the directory and report its capacity.
         #[arg(long)]
         dry_run: bool,
     },
     /// Replace a disk with a new one on the same running node.
     ///
-    /// Adds the new disk, then drains the old one, or declares it dead if it is offline. Run the command again to
+    /// Adds the new disk, then drains the old one, or declares it dead if it is offline. Repeat it to
     /// resume after an interruption.
     Replace {
         /// ID or directory of the old disk.
         disk: String,
         /// Empty directory on the node, where the new disk is mounted. With --endpoint, the path must be absolute.
         directory: String,
-        /// Report the effect without changing anything.
+        /// Only report the effect.
         #[arg(long)]
         dry_run: bool,
         /// Show progress, and remove the old disk from the cluster once it is empty. This continues after Ctrl-C.
@@ -94,9 +95,11 @@ enum DiskVerb {
     Remove {
         /// Disk ID from `disk ls`, or the disk's directory.
         disk: String,
-        /// Check whether the change is allowed, without making it.
+        /// Only check whether the change is allowed.
         #[arg(long)]
         dry_run: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
 }
 
@@ -130,7 +133,12 @@ pub(crate) async fn run(host: Host, args: DiskArgs) -> Result<()> {
             (disk, DiskStep::Drain, How { dry_run: how.dry_run, wait: how.wait, json })
         }
         DiskVerb::Undrain { disk } => (disk, DiskStep::Undrain, How { json, ..How::default() }),
-        DiskVerb::Remove { disk, dry_run } => {
+        DiskVerb::Remove { disk, dry_run, confirmation } => {
+            let id = find(&disk)?;
+            // A disk that still has slots is refused anyway.
+            if slots_on(&overview.map, id) == 0 {
+                confirm_removal(&member, id, dry_run, confirmation).await?;
+            }
             (disk, DiskStep::Remove, How { dry_run, json, ..How::default() })
         }
         DiskVerb::Lose { disk, dry_run, accept } => {
@@ -139,21 +147,22 @@ pub(crate) async fn run(host: Host, args: DiskArgs) -> Result<()> {
         }
     };
     let disk = find(&disk)?;
-    // A disk that still has slots is refused anyway.
-    if step == DiskStep::Remove && slots_on(&overview.map, disk) == 0 {
-        confirm_removal(&member, disk, how.dry_run).await?;
-    }
     drain::change(&host, &member, vec![disk], step, how).await?;
     if how.wait { drain::check(&detach::wait(&host, &member, disk).await?) } else { Ok(()) }
 }
 
-async fn confirm_removal(member: &Member, disk: DiskId, dry_run: bool) -> Result<()> {
+async fn confirm_removal(
+    member: &Member,
+    disk: DiskId,
+    dry_run: bool,
+    confirmation: Confirmation,
+) -> Result<()> {
     let Some(risk) = removal_warning(member, disk).await else { return Ok(()) };
     let warning = format!("Warning: {risk}.");
     if dry_run {
         prompt::tell(&warning);
     } else {
-        ensure!(prompt::continues_after(&warning)?, "nothing was changed");
+        ensure!(confirmation.continues_after(&warning)?, "nothing was changed");
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! `ashlar policy`.
 
 use crate::cli::iam::{Printer, Tenant, read_text};
+use crate::cli::location;
 use crate::cli::output::format::table;
 use anyhow::{Context, Result};
 use ashlar_api::iam::{self as api, Attachment, ByName, Explain, InAccount, Policy};
@@ -22,7 +23,6 @@ pub(crate) struct PolicyArgs {
 #[derive(Debug, Subcommand)]
 enum PolicyCommand {
     /// List the account's policies and the built-in ones.
-    #[command(alias = "list")]
     Ls,
     /// Print a policy.
     Show {
@@ -46,7 +46,6 @@ enum PolicyCommand {
         bucket: Option<String>,
     },
     /// Delete a policy that is not attached.
-    #[command(alias = "delete")]
     Rm {
         /// Policy name or ARN.
         name: String,
@@ -63,7 +62,7 @@ enum PolicyCommand {
 struct Source {
     /// JSON file in AWS's policy language, or - for standard input.
     file: PathBuf,
-    /// Keep the meaning that the policy has in MinIO, by adding version actions and bucket ARNs.
+    /// Add version actions and bucket ARNs, to keep the meaning it has in MinIO.
     #[arg(long)]
     from_minio: bool,
 }
@@ -108,18 +107,19 @@ struct AttachArgs {
 struct ExplainArgs {
     /// Action, such as s3:GetObject.
     action: String,
-    /// BUCKET, BUCKET/KEY, an ARN, or *.
+    /// BUCKET or BUCKET/KEY, with or without s3://; an ARN; or *.
+    #[arg(value_parser = location::path)]
     resource: String,
-    /// The request comes from this user.
+    /// Request from this user.
     #[arg(long, group = "sender")]
     user: Option<String>,
-    /// The request comes from a session of this role.
+    /// Request from a session of this role.
     #[arg(long, group = "sender")]
     role: Option<String>,
-    /// The request is signed with this access key.
+    /// Request signed with this access key.
     #[arg(long, group = "sender", value_name = "ID")]
     key: Option<String>,
-    /// The request is not signed.
+    /// Unsigned request.
     #[arg(long, group = "sender")]
     anonymous: bool,
     /// A condition key, such as aws:SourceIp=10.0.0.7. May be repeated. TLS is assumed.

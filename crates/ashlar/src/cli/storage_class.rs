@@ -22,7 +22,6 @@ pub(crate) struct StorageClassArgs {
 #[derive(Debug, Subcommand)]
 enum StorageClassCommand {
     /// List the storage classes and their profiles.
-    #[command(alias = "list")]
     Ls,
     /// Set the profile of a class. Its objects are re-encoded in the background.
     Set {
@@ -33,7 +32,7 @@ enum StorageClassCommand {
         /// Allow a profile that tolerates fewer failures.
         #[arg(long)]
         accept: bool,
-        /// Show the fault tolerance without changing anything.
+        /// Only report the fault tolerance.
         #[arg(long)]
         dry_run: bool,
     },

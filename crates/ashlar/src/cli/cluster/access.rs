@@ -2,7 +2,7 @@
 
 use crate::cli::iam::Printer;
 use crate::cli::path::expanded_path;
-use crate::cli::prompt;
+use crate::cli::prompt::Confirmation;
 use crate::cli::target::{AskArgs, api, member};
 use anyhow::{Context, Result, ensure};
 use ashlar::operator::Member;
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct RotateArgs {
-    /// Keep the old key valid for this long, for example 1h. By default it stops working at once.
+    /// Keep the old key valid this long, such as 1h (default: revoke it immediately).
     #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
     overlap: Option<Duration>,
     /// Read the new key from a file in the format of root.json, instead of generating one.
@@ -63,7 +63,11 @@ pub(crate) async fn rotate_authority(host: &Host, ask: &AskArgs) -> Result<()> {
     Printer::new(host, ask)?.show(&ROTATE_AUTHORITY, &Empty {}, |_| DONE.to_owned()).await
 }
 
-pub(crate) async fn confirm_restore(host: &Host, ask: &AskArgs) -> Result<()> {
+pub(crate) async fn confirm_restore(
+    host: &Host,
+    ask: &AskArgs,
+    prompt: Confirmation,
+) -> Result<()> {
     let member = member(host, ask)?;
     let doubt = match unchecked_disks(&member).await {
         Ok(disks) if disks.is_empty() => None,
@@ -74,7 +78,7 @@ pub(crate) async fn confirm_restore(host: &Host, ask: &AskArgs) -> Result<()> {
         let warning = format!(
             "Warning: {doubt}. If one has newer metadata than the recovery used, keys that were revoked there are valid after the confirmation."
         );
-        ensure!(prompt::continues_after(&warning)?, "nothing was changed");
+        ensure!(prompt.continues_after(&warning)?, "nothing was changed");
     }
     let confirmation = member.api().call(&CONFIRM_RESTORE, &Empty {}).await?;
     if ask.json {

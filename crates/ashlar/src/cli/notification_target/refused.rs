@@ -2,22 +2,22 @@
 
 use crate::cli::iam::{Printer, time};
 use crate::cli::output::format::{printable, table};
-use crate::cli::prompt;
+use crate::cli::prompt::{self, Confirmation};
 use anyhow::{Result, ensure};
 use ashlar_api::refused::{self as api, RefusedEvent, RefusedEvents, Selection};
 use clap::Args;
 
 #[derive(Debug, Args)]
 pub(super) struct SelectionArgs {
-    /// Name of the target.
+    /// Target name.
     name: String,
-    /// Only the events of this bucket.
+    /// Only events of this bucket.
     #[arg(long)]
     bucket: Option<String>,
-    /// Only the events of this key.
+    /// Only events of this key.
     #[arg(long)]
     key: Option<String>,
-    /// Only the events of this key and later ones.
+    /// Only events of this key and later ones.
     #[arg(long, value_name = "KEY", conflicts_with = "key")]
     start_key: Option<String>,
 }
@@ -42,9 +42,13 @@ pub(super) async fn retry(out: &Printer, request: &Selection) -> Result<()> {
     out.show(&api::RETRY_REFUSED, request, text).await
 }
 
-pub(super) async fn drop_events(out: &Printer, request: &Selection) -> Result<()> {
+pub(super) async fn drop_events(
+    out: &Printer,
+    request: &Selection,
+    confirmation: Confirmation,
+) -> Result<()> {
     let warning = "Any refused events that match will be removed permanently.";
-    ensure!(!prompt::is_interactive() || prompt::continues_after(warning)?, "nothing was dropped");
+    ensure!(!confirmation.is_needed() || prompt::continues_after(warning)?, "nothing was dropped");
     out.show(&api::DROP_REFUSED, request, |done| format!("Events dropped: {}.", done.count)).await
 }
 
