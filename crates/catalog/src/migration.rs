@@ -1,4 +1,4 @@
-//! Bucket modes, key marks and imports. `docs/internals/ranges.md` describes the protocol.
+//! Bucket modes, key marks and imports. `docs/internals/migration.md` describes the protocol.
 
 use crate::CatalogError;
 use crate::change::{Cause, Edit};

@@ -1,4 +1,4 @@
-//! The commands and queries that import a bucket from another store. `docs/internals/ranges.md` describes the protocol.
+//! The commands and queries that import a bucket from another store. `docs/internals/migration.md` describes the protocol.
 
 use crate::{
     AttributeChange, Attributes, BucketRow, CompleteUpload, CreateUpload, Epoch, ForeignId,
