@@ -179,12 +179,12 @@ pub async fn save(host: &Host, member: &Member, dir: &Path) -> Result<Manifest> 
                 return Ok(manifest);
             }
             Err(why) if tries < TRIES_MAX => {
-                tracing::info!(why = format!("{why:#}"), "snapshot attempt failed; retrying");
+                tracing::info!(why = format!("{why:#}"), "backup attempt failed; retrying");
                 tries += 1;
                 host.clock.sleep(TRY_AGAIN_AFTER).await;
             }
             Err(why) => {
-                return Err(why.context("cannot take a consistent snapshot of all metadata ranges"));
+                return Err(why.context("cannot save all metadata ranges at one consistent point"));
             }
         }
     }
