@@ -102,8 +102,8 @@ impl Step<'_, '_> {
             let rows = self.txn.rows(&from, to.as_deref(), left)?;
             let last = rows.len() < left;
             left -= rows.len();
-            // The new generation shows that an earlier backup still references the parts freed here
-            // (D2).
+            // A backup taken since the last operation references the parts freed here. A new
+            // generation distinguishes them from those freed before it (D2).
             if !rows.is_empty() && self.head.apply_version >= SWEEP_APPLY_VERSION {
                 self.next_generation();
             }

@@ -241,7 +241,8 @@ fn in_use(
 
 /// Whether the range holds a quota slice. A merge would lose the slice, and the neighbour would
 /// treat the bucket as unlimited (D7). This also applies to a fenced bucket, because the deletion
-/// can be cancelled; the caller ends the quota once it has deleted the bucket.
+/// can be cancelled; the caller ends the quota once it has deleted the bucket. Before
+/// `ENDED_QUOTAS`, only open buckets count, but also with the slice of a removed quota.
 fn has_slice(known: &KnownBucket, apply_version: u32) -> bool {
     match apply_version {
         version if version >= ENDED_QUOTAS.ranges => {

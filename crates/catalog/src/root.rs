@@ -79,7 +79,7 @@ pub struct Root {
     ranges: BTreeMap<RangeId, RangeDescriptor>,
     /// Replica moves in progress, at most one per range.
     moves: BTreeMap<RangeId, ReplicaMove>,
-    /// `None` while the root has the same voters as every range.
+    /// `None` until the first replica move or range end. Until then all ranges have the same voters.
     root_voters: Option<Vec<NodeId>>,
     /// Set in clusters that were created with apply version 17 or later.
     voters_follow_profile: bool,

@@ -212,8 +212,8 @@ impl Step<'_, '_> {
         which: &[u8],
     ) -> Result<Option<Vec<u8>>, CatalogError> {
         let (at, _) = key::point_of(parts)?;
-        // The new generation shows that a backup taken in between still references these parts
-        // (D2).
+        // A backup taken in between references these parts. A new generation distinguishes them
+        // from those freed before it (D2).
         self.next_generation();
         let Some(UnusedPartsRow(numbers)) = UnusedPartsRow::read(which)? else {
             let are_gone = self.free_some_parts(&at, parts, FREED_AT_ONCE)?;

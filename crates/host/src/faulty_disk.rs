@@ -73,7 +73,7 @@ impl Fault {
         Self { operation, path: String::new(), after: 0, count: None, trouble }
     }
 
-    /// One of them goes wrong, after so many good ones.
+    /// A fault that affects one operation, after `after` successful ones.
     pub fn once(operation: Operation, trouble: Trouble, after: u64) -> Self {
         Self { after, count: Some(1), ..Self::always(operation, trouble) }
     }

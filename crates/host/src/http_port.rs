@@ -63,7 +63,7 @@ pub struct HttpPort {
     pub http2: Option<Http2>,
 }
 
-/// What HTTP/2 allows.
+/// The HTTP/2 limits of a port.
 #[derive(Debug, Clone, Copy)]
 pub struct Http2 {
     /// Bytes that a stream may have under way.
@@ -81,7 +81,7 @@ pub struct Http2 {
 pub struct Greeted<I, S> {
     /// The connection, decrypted.
     pub stream: I,
-    /// What answers its requests.
+    /// The service that handles its requests.
     pub service: S,
     /// The maximum lifetime of the connection, for unauthenticated peers.
     pub life: Option<Duration>,

@@ -96,7 +96,7 @@ impl Pace {
         is_covered
     }
 
-    /// The peer has moved so many bytes.
+    /// Records that the peer transferred `bytes`.
     pub fn moved(&mut self, bytes: usize) -> Result<(), TooSlow> {
         self.moved = self.moved.saturating_add(bytes as u64);
         let waited = self.waiting_since.take().map(|since| self.clock.now() - since);

@@ -6,9 +6,9 @@
 //! so they persist under a light write load.
 //!
 //! The map is therefore checked every [`TIDY_PERIOD`]. A full compaction is due when the dead rows,
-//! summed over all checks since the last one, exceed half of all rows: many are removed within a
-//! minute, a few within hours. The memtable is flushed first, because compaction does not reach it.
-//! The figures are in `docs/adr/0034`.
+//! summed over all checks since the last one, exceed half of all rows: that takes a minute if
+//! many are dead, and hours if few are. The memtable is flushed first, because compaction does not
+//! reach it. The figures are in `docs/adr/0034`.
 //!
 //! A replaced row slows scans only until it is flushed. Further writes normally cause that, so a
 //! large memtable is also flushed when the map is idle.
@@ -84,7 +84,7 @@ impl Looks {
 pub(crate) struct Size {
     /// Rows of all kinds, dead ones too: what a compaction reads.
     pub(crate) rows: u64,
-    /// Of all tables.
+    /// The size of all tables.
     pub(crate) bytes: u64,
     /// What lies in memory and is not being flushed.
     pub(crate) unflushed_bytes: u64,

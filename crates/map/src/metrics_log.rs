@@ -2,7 +2,7 @@
 //!
 //! It holds the main series of the last 24 hours in steps of a minute, and a bounded number of
 //! events. Writes are not synced: after a power loss, the latest entries or the whole log may be
-//! missing.
+//! missing. A lost log restarts empty, and no other node depends on it.
 //!
 //! | tree | key | value |
 //! |---|---|---|

@@ -774,12 +774,12 @@ impl NodeConfig {
         }
     }
 
-    /// Where the metadata lies.
+    /// The metadata directory.
     pub fn meta_dir(&self) -> PathBuf {
         self.dir.join("meta")
     }
 
-    /// What others dial.
+    /// The address at which other nodes reach this one.
     pub fn address(&self) -> String {
         self.internal.advertise.clone().unwrap_or_else(|| self.internal.listen.clone())
     }
@@ -897,7 +897,7 @@ impl NodeConfig {
         self.roles.contains(&role)
     }
 
-    /// What people call it.
+    /// The display name.
     pub fn name(&self) -> String {
         let last = || {
             self.dir

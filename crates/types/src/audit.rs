@@ -246,7 +246,7 @@ impl DiskQuery {
 pub struct HeldShard {
     /// Its extent.
     pub extent: ExtentId,
-    /// Its column.
+    /// The slot.
     pub slot: Slot,
     /// The placement group of its extent.
     pub pg: PgId,

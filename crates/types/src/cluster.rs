@@ -28,7 +28,7 @@ pub struct Node {
     pub zone: String,
     /// Where its internal port is reached: host:port.
     pub address: String,
-    /// What it does.
+    /// The node's roles.
     pub roles: Vec<Role>,
     /// Raised by every boot (R10, R12); 0: never booted.
     pub incarnation: u64,
@@ -87,7 +87,7 @@ pub struct Disk {
 pub struct PlacementGroup {
     /// Its id: unique over all profiles.
     pub id: PgId,
-    /// Its code.
+    /// The erasure code.
     pub profile: Profile,
     /// Increases whenever the assignment changes.
     pub epoch: Epoch,
@@ -112,7 +112,7 @@ impl PlacementGroup {
         self.target(slot).into_iter().chain(home)
     }
 
-    /// Where a slot moves.
+    /// The target of a slot's move, if it is moving.
     pub fn target(&self, slot: Slot) -> Option<DiskId> {
         self.moving.filter(|(moving, _)| *moving == slot).map(|(_, disk)| disk)
     }
@@ -237,7 +237,7 @@ pub struct SlotMove {
     pub epoch: Epoch,
     /// The slot that moves.
     pub slot: Slot,
-    /// Where it moves.
+    /// The target disk.
     pub to: DiskId,
 }
 

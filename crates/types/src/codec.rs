@@ -52,7 +52,7 @@ pub enum DecodeError {
         name: &'static str,
         /// The version found.
         version: u8,
-        /// What the decoder met.
+        /// The decoder's error.
         detail: String,
     },
 }

@@ -29,11 +29,11 @@ pub enum Ownership {
 /// One extent as a record names it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
-    /// Its id, for ever.
+    /// The permanent id.
     pub id: ExtentId,
     /// The placement group that it was written to.
     pub pg: PgId,
-    /// Its code.
+    /// The erasure code.
     pub profile: Profile,
     /// The cell size of its full stripes.
     pub cell_bytes: u32,

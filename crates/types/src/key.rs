@@ -60,7 +60,7 @@ pub enum BadKey {
     /// A key has at most [`KEY_BYTES_MAX`] bytes.
     #[error("the key has {bytes} bytes; the limit is {KEY_BYTES_MAX}")]
     TooLong {
-        /// How many it has.
+        /// The actual length.
         bytes: usize,
     },
 }

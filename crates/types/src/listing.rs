@@ -23,7 +23,7 @@ pub struct ListShards {
     pub epoch: Epoch,
     /// The page starts after this extent.
     pub after: Option<ExtentId>,
-    /// At most so many, and at most [`LISTED_SHARDS_MAX`].
+    /// The maximum number of shards in the page, capped at [`LISTED_SHARDS_MAX`].
     pub limit: u32,
 }
 

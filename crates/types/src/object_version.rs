@@ -18,7 +18,7 @@ pub struct VersionId {
 }
 
 impl VersionId {
-    /// Of an object.
+    /// The version id of an object.
     pub fn of_object(generation: Generation, object: ObjectId) -> Self {
         let bytes = object.0.to_le_bytes();
         let tag = std::array::from_fn(|at| bytes[at]);

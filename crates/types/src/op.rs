@@ -29,7 +29,7 @@ pub struct Caller {
 pub struct Command {
     /// The sender. `None` for commands of background workers, which are idempotent.
     pub caller: Option<Caller>,
-    /// What it asks.
+    /// The operation.
     pub op: RangeOp,
 }
 
@@ -83,7 +83,7 @@ pub enum RangeOp {
     },
     /// Raises the version of apply: every holder supports it.
     RaiseApplyVersion {
-        /// To this.
+        /// The new apply version.
         version: u32,
     },
     /// Without an effect: an entry at which the states of replicas can be compared.
@@ -125,7 +125,7 @@ pub enum RangeOp {
     /// [`Applied::Ended`], also on a retry. A range that has since taken over the keys reports the
     /// command as done.
     End(RangeId),
-    /// The keys of the right neighbour, which has ended, are this range's from now on.
+    /// Takes over the keys of the right neighbour, which has ended.
     Join(Box<Join>),
     /// The root's directory has the merge by which this range has ended.
     JoinTold {
@@ -203,7 +203,7 @@ pub enum WriteCondition {
 /// See [`RangeOp::Put`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Put {
-    /// Where.
+    /// The bucket and key.
     pub at: KeyPoint,
     /// The bucket's configuration epoch as the gateway knows it.
     pub bucket_epoch: Epoch,
@@ -219,7 +219,7 @@ pub struct Put {
     pub checksums: Vec<Checksum>,
     /// What the client said of it.
     pub description: Description,
-    /// Where its bytes lie.
+    /// The extents and inline tail.
     pub content: Content,
     /// The request.
     pub token: Option<RequestToken>,
@@ -228,7 +228,7 @@ pub struct Put {
 /// See [`RangeOp::Delete`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delete {
-    /// Where.
+    /// The bucket and key.
     pub at: KeyPoint,
     /// The bucket's configuration epoch as the gateway knows it.
     pub bucket_epoch: Epoch,
@@ -243,18 +243,18 @@ pub struct Delete {
 /// See [`RangeOp::DeleteVersion`]. Done where there is no such version, too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteVersion {
-    /// Where.
+    /// The bucket and key.
     pub at: KeyPoint,
     /// The bucket's configuration epoch as the gateway knows it.
     pub bucket_epoch: Epoch,
-    /// Which.
+    /// The version.
     pub version: VersionName,
 }
 
 /// See [`RangeOp::CreateUpload`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateUpload {
-    /// Where.
+    /// The bucket and key.
     pub at: KeyPoint,
     /// The bucket's configuration epoch as the gateway knows it.
     pub bucket_epoch: Epoch,
@@ -267,7 +267,7 @@ pub struct CreateUpload {
 /// See [`RangeOp::PutPart`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutPart {
-    /// Where.
+    /// The bucket and key.
     pub at: KeyPoint,
     /// The bucket's configuration epoch as the gateway knows it.
     pub bucket_epoch: Epoch,
@@ -283,7 +283,7 @@ pub struct PutPart {
     pub etag: Etag,
     /// Its checksums.
     pub checksums: Vec<Checksum>,
-    /// Where its bytes lie.
+    /// The extents and inline tail.
     pub content: Content,
 }
 
@@ -291,7 +291,7 @@ pub struct PutPart {
 /// etag and checksums; apply judges that they are still the same parts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompleteUpload {
-    /// Where.
+    /// The bucket and key.
     pub at: KeyPoint,
     /// The bucket's configuration epoch as the gateway knows it.
     pub bucket_epoch: Epoch,
@@ -316,7 +316,7 @@ pub struct CompleteUpload {
 /// See [`RangeOp::AbortUpload`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbortUpload {
-    /// Where.
+    /// The bucket and key.
     pub at: KeyPoint,
     /// The bucket's configuration epoch as the gateway knows it.
     pub bucket_epoch: Epoch,
@@ -327,7 +327,7 @@ pub struct AbortUpload {
 /// See [`RangeOp::Redescribe`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Redescribe {
-    /// Where.
+    /// The bucket and key.
     pub at: KeyPoint,
     /// The bucket's configuration epoch as the gateway knows it.
     pub bucket_epoch: Epoch,
@@ -383,7 +383,7 @@ pub struct BucketRow {
 /// Whether a bucket takes operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BucketState {
-    /// It does.
+    /// The bucket accepts operations.
     Open,
     /// It is being deleted: every operation is refused.
     Fenced,
@@ -447,12 +447,12 @@ pub enum Applied {
         modified_ms: u64,
         /// Its checksums.
         checksums: Vec<Checksum>,
-        /// Which version it is.
+        /// The version.
         version: VersionName,
     },
     /// The newest version of the key is a delete marker now.
     Marked {
-        /// Which version that is.
+        /// The version.
         version: VersionName,
     },
     /// There is no such version (any more).
@@ -473,7 +473,7 @@ pub enum Applied {
     MarksLeft,
     /// Events were removed from a change feed.
     FeedTrimmed {
-        /// How many.
+        /// The number of events.
         events: u64,
         /// Whether the command should be repeated.
         more: bool,
@@ -559,7 +559,7 @@ pub enum Refusal {
     /// The range's membership is changing. Both sides of a split inherit it, so it must be stable.
     #[error("the range's replicas are being changed: try again later")]
     MembersChanging,
-    /// The range's slice of the bucket's quota has no room for it: get a grant, and send it again.
+    /// The write exceeds the range's quota slice. The caller must get a grant and retry.
     #[error(
         "{growth} more bytes would exceed the bucket's quota: raise the quota, or delete objects unless a history keeps them"
     )]

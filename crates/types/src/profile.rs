@@ -4,7 +4,8 @@ use crate::{Slot, bug};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// An erasure code with `data` and `parity` cells per stripe. Decoding rejects unsupported pairs.
+/// An erasure code with `data` and `parity` cells per stripe. Deserialisation rejects unsupported
+/// pairs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Shards")]
 pub struct Profile {

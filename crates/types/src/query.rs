@@ -17,22 +17,22 @@ pub const PIECES_MAX: usize = 1024;
 pub enum RangeQuery {
     /// The current object of a key, and where the bytes of a span lie.
     Object {
-        /// Where.
+        /// The bucket and key.
         at: KeyPoint,
         /// The bucket's configuration epoch as the gateway knows it.
         bucket_epoch: Epoch,
-        /// Which bytes are wanted.
+        /// The requested bytes.
         span: Span,
     },
     /// More pieces of an object whose first answer did not hold all.
     Pieces {
-        /// Where.
+        /// The bucket and key.
         at: KeyPoint,
         /// The content that the first answer named. If it is gone: [`QueryRefusal::NoSuchKey`].
         object: ObjectId,
-        /// From this byte on.
+        /// The offset of the first byte.
         from: u64,
-        /// Up to and without this one.
+        /// The offset after the last byte.
         to: u64,
     },
     /// A page of the keys of a bucket, in byte order.
@@ -43,33 +43,33 @@ pub enum RangeQuery {
         bucket: BucketId,
         /// The bucket's configuration epoch as the gateway knows it.
         bucket_epoch: Epoch,
-        /// Only keys that begin so.
+        /// Only keys with this prefix.
         prefix: Vec<u8>,
         /// Roll up what follows the prefix to this delimiter.
         delimiter: Option<Vec<u8>>,
-        /// Only behind this key.
+        /// The page starts after this key.
         after_key: Vec<u8>,
-        /// And of that very key only behind this upload.
+        /// Within `after_key`, the page starts after this upload.
         after_upload: Option<UploadId>,
-        /// At most so many.
+        /// The maximum number of entries in the page.
         limit: u32,
     },
     /// An open upload, and a page of its parts.
     Upload {
-        /// Where.
+        /// The bucket and key.
         at: KeyPoint,
         /// The upload.
         upload: UploadId,
-        /// Only parts behind this number.
+        /// The page starts after this part number.
         after: u16,
-        /// At most so many.
+        /// The maximum number of entries in the page.
         limit: u32,
     },
     /// The gc queue, from its head.
     Collectable {
-        /// Behind this extent.
+        /// The page starts after this extent.
         after: Option<ExtentId>,
-        /// At most so many.
+        /// The maximum number of entries in the page.
         limit: u32,
     },
     /// Which of these extents are in the gc queue: asked by whoever is to delete their shards (D2).
@@ -77,11 +77,11 @@ pub enum RangeQuery {
         /// At most [`crate::COLLECT_SHARDS_MAX`].
         extents: Vec<ExtentId>,
     },
-    /// What is missing a slot, worst first.
+    /// The extents with missing shards, most endangered first.
     Missing {
-        /// Behind this extent.
+        /// The page starts after this extent.
         after: Option<ExtentId>,
-        /// At most so many.
+        /// The maximum number of entries in the page.
         limit: u32,
     },
     /// Objects and bytes of a bucket in this range.
@@ -93,35 +93,35 @@ pub enum RangeQuery {
     Inventory {
         /// The scan resumes after this position; `None` starts it.
         after: Option<InventoryPosition>,
-        /// At most about so many extents: an entry is given whole.
+        /// The approximate limit on extents in the page. An entry is never divided.
         limit: u32,
     },
-    /// How far the splits of the range are.
+    /// The progress of the range's splits.
     SplitState,
-    /// The key of the object in the middle.
+    /// The median key.
     Middle,
     /// A version of a key, and where the bytes of a span lie. Answered by [`RangeAnswer::Version`].
     Version {
-        /// Where.
+        /// The bucket and key.
         at: KeyPoint,
         /// The bucket's configuration epoch as the gateway knows it.
         bucket_epoch: Epoch,
-        /// Which; `None`: the newest.
+        /// The version; `None` for the newest.
         version: Option<VersionName>,
-        /// Which bytes are wanted.
+        /// The requested bytes.
         span: Span,
     },
     /// More pieces of a version whose first answer did not hold all.
     VersionPieces {
-        /// Where.
+        /// The bucket and key.
         at: KeyPoint,
-        /// Which.
+        /// The version.
         version: VersionName,
         /// The content that the first answer named. If it is gone: [`QueryRefusal::NoSuchVersion`].
         object: ObjectId,
-        /// From this byte on.
+        /// The offset of the first byte.
         from: u64,
-        /// Up to and without this one.
+        /// The offset after the last byte.
         to: u64,
     },
     /// A page of the versions of the keys of a bucket: by key, then from the newest on.
@@ -198,13 +198,13 @@ pub struct ListObjects {
     pub bucket: BucketId,
     /// The bucket's configuration epoch as the gateway knows it.
     pub bucket_epoch: Epoch,
-    /// Only keys that begin so.
+    /// Only keys with this prefix.
     pub prefix: Vec<u8>,
     /// Roll up what follows the prefix to this delimiter.
     pub delimiter: Option<Vec<u8>>,
     /// Only keys (and common prefixes) behind this.
     pub after: Vec<u8>,
-    /// At most so many entries.
+    /// The maximum number of entries in the page.
     pub limit: u32,
 }
 
@@ -215,7 +215,7 @@ pub struct ListVersions {
     pub bucket: BucketId,
     /// The bucket's configuration epoch as the gateway knows it.
     pub bucket_epoch: Epoch,
-    /// Only keys that begin so.
+    /// Only keys with this prefix.
     pub prefix: Vec<u8>,
     /// Roll up what follows the prefix to this delimiter.
     pub delimiter: Option<Vec<u8>>,
@@ -223,11 +223,11 @@ pub struct ListVersions {
     pub after: Vec<u8>,
     /// And of that very key those behind this version.
     pub after_version: Option<VersionName>,
-    /// At most so many entries.
+    /// The maximum number of entries in the page.
     pub limit: u32,
 }
 
-/// How a range answers.
+/// The answer to a range query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RangeAnswer {
     /// The object.
@@ -292,7 +292,7 @@ pub enum RangeAnswer {
         /// Where to go on; `None`: this was the end.
         next: Option<InventoryPosition>,
     },
-    /// How far the splits of the range are.
+    /// The progress of the range's splits.
     SplitState(SplitState),
     /// The median key; `None` if there are fewer than two objects.
     Middle(Option<KeyPoint>),
@@ -300,7 +300,7 @@ pub enum RangeAnswer {
     Version {
         /// Its record.
         record: Box<ObjectRecord>,
-        /// Which version it is.
+        /// The version.
         version: VersionName,
         /// The offset of the span's first byte. Equal to `to` if no bytes were requested.
         from: u64,
@@ -376,7 +376,7 @@ pub enum ListEntry {
     Key {
         /// The key's bytes.
         key: Vec<u8>,
-        /// What a list shows of it.
+        /// The fields that a listing shows.
         summary: Summary,
     },
     /// Keys rolled up.
@@ -403,18 +403,18 @@ pub enum VersionEntry {
     Object {
         /// The key's bytes.
         key: Vec<u8>,
-        /// Which version of it.
+        /// The version.
         version: VersionName,
         /// Whether it is the newest.
         latest: bool,
-        /// What a list shows of it.
+        /// The fields that a listing shows.
         summary: Summary,
     },
     /// A delete marker.
     Marker {
         /// The key's bytes.
         key: Vec<u8>,
-        /// Which version of it.
+        /// The version.
         version: VersionName,
         /// Whether it is the newest.
         latest: bool,
@@ -447,7 +447,7 @@ pub enum UploadEntry {
         key: Vec<u8>,
         /// Its id.
         upload: UploadId,
-        /// What it is.
+        /// The upload's record.
         record: UploadRecord,
     },
     /// Keys rolled up.
@@ -490,7 +490,7 @@ pub enum QueryRefusal {
     /// 404 of the newest version, 405 of one that was asked for.
     #[error("the version is a delete marker")]
     DeleteMarker {
-        /// Which.
+        /// The version.
         version: VersionName,
         /// When it was committed, in milliseconds since 1970.
         modified_ms: u64,

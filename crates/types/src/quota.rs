@@ -30,7 +30,7 @@ impl BucketQuota {
         Self { bucket, limit: None, granted: 0, number: 0, step: None, walks: false }
     }
 
-    /// What could be granted now.
+    /// The bytes that can still be granted.
     pub fn free(&self) -> u64 {
         self.limit.unwrap_or(u64::MAX).saturating_sub(self.granted)
     }
@@ -49,17 +49,17 @@ pub struct SliceStep {
     pub at: KeyPoint,
     /// Every step of a bucket has its own.
     pub number: u64,
-    /// What is to be done.
+    /// The change to the slice.
     pub change: SliceChange,
 }
 
 /// The step that ends the slices of a bucket that is gone for good: none follows it.
 pub const LAST_SLICE_STEP: u64 = u64::MAX;
 
-/// What becomes of a slice.
+/// A change to a quota slice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SliceChange {
-    /// So many bytes more.
+    /// Increases the slice by this many bytes.
     Grant(u64),
     /// Returns all unused bytes, so that any growth needs a grant. Creates the slice if the range
     /// has none.
@@ -91,7 +91,7 @@ pub struct BucketShare {
 }
 
 impl BucketShare {
-    /// What the quota counts.
+    /// The bytes that count against the quota.
     pub fn used(&self) -> u64 {
         self.bytes.saturating_add(self.uploading)
     }

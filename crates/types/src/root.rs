@@ -53,7 +53,7 @@ pub enum RootOp {
         node: NodeId,
         /// Greater than any before.
         incarnation: u64,
-        /// Where it is reached now.
+        /// The current address of the internal port.
         address: String,
         /// The disks found at boot. New ones are added; known ones must have a higher incarnation.
         disks: Vec<Disk>,
@@ -62,7 +62,7 @@ pub enum RootOp {
     SetDiskState {
         /// The disk.
         disk: DiskId,
-        /// From now on.
+        /// The new state.
         state: DiskState,
     },
     /// A change of the placement groups.
@@ -144,7 +144,7 @@ pub enum RootOp {
         disk: DiskId,
         /// The expected state.
         from: DiskState,
-        /// From now on.
+        /// The new state.
         to: DiskState,
     },
     /// An id for a range, never used before.
@@ -155,7 +155,7 @@ pub enum RootOp {
     BeginReplicaMove {
         /// The voters from which it was decided.
         voters: Vec<NodeId>,
-        /// What moves.
+        /// The replica move.
         step: ReplicaMove,
     },
     /// The range's members are as the move wants them: they are its voters from now on.
@@ -212,7 +212,7 @@ pub enum RootOp {
         after: u64,
         /// The range that holds this point.
         at: KeyPoint,
-        /// What is to be done.
+        /// The change to the slice.
         change: SliceChange,
     },
     /// A range has done the step of this number.
@@ -372,7 +372,7 @@ pub enum RootOp {
 pub struct RootCommand {
     /// Makes a resend recognisable: random, chosen once for a command.
     pub nonce: u128,
-    /// What it asks.
+    /// The operation.
     pub op: RootOp,
 }
 
@@ -421,9 +421,9 @@ pub enum RootRefusal {
     StaleIncarnation {
         /// The node.
         node: NodeId,
-        /// What it said.
+        /// The reported incarnation.
         found: u64,
-        /// What is known.
+        /// The recorded incarnation.
         known: u64,
     },
     /// A disk's incarnation has not grown, or it is in two places: an old image or a clone.
@@ -471,9 +471,9 @@ pub enum RootRefusal {
     BadDiskState {
         /// The disk.
         disk: DiskId,
-        /// What it is.
+        /// The current state.
         from: DiskState,
-        /// What it was to be.
+        /// The requested state.
         to: DiskState,
     },
     /// Groups have slots on the disk, or are moving one there.
@@ -486,7 +486,7 @@ pub enum RootRefusal {
         range: RangeId,
         /// Its voters.
         voters: Vec<NodeId>,
-        /// What moves.
+        /// The replica move.
         moving: Option<ReplicaMove>,
     },
     /// The node still holds something that the cluster needs.
@@ -494,7 +494,7 @@ pub enum RootRefusal {
     NodeInUse {
         /// The node.
         node: NodeId,
-        /// What it has.
+        /// The resources that the node still holds.
         what: String,
     },
     /// The resulting membership would be invalid.
@@ -502,7 +502,7 @@ pub enum RootRefusal {
     BadReplicas {
         /// The range.
         range: RangeId,
-        /// Why.
+        /// The cause.
         why: String,
     },
     /// The quota has changed since the caller read it, or does not allow the request.
@@ -600,7 +600,7 @@ pub enum RootQuery {
     Buckets {
         /// The page starts after this name.
         after: Option<String>,
-        /// At most so many.
+        /// The maximum number of entries in the page.
         limit: u32,
     },
     /// Open sessions.
@@ -679,7 +679,7 @@ pub enum RootQuery {
     VotersFollowProfile,
 }
 
-/// How the root answers.
+/// The answer to a root query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootAnswer {
     /// The map; `None`: it is not newer.
@@ -701,7 +701,7 @@ pub enum RootAnswer {
         /// Those that are open, by id.
         sessions: Vec<LivingSession>,
     },
-    /// Where replicas are.
+    /// The replica directory.
     Replicas(ReplicaDirectory),
     /// The versions of apply: the root's, and those to which the ranges may be raised.
     ApplyVersions(ApplyVersions),

@@ -18,7 +18,7 @@ pub struct SplitAt {
 /// Both sides of a split.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SplitDone {
-    /// What the range has kept.
+    /// The left side, which keeps the range's id.
     pub left: RangeDescriptor,
     /// What is a range of its own.
     pub right: RangeDescriptor,

@@ -46,7 +46,7 @@ pub struct ReplicaReport {
     pub counted: u128,
     /// Buckets whose usage is wrong.
     pub usage: Vec<WrongUsage>,
-    /// What the others have.
+    /// How its state compares with that of the other replicas.
     pub agreement: Agreement,
     /// Whether the replica has stopped because of the findings, and will be reinitialised.
     pub begins_anew: bool,

@@ -137,19 +137,19 @@ pub fn urgency(kind: WorkKind, margin: Margin) -> (u8, WorkKind) {
 /// The progress of a job. Each participating node reports its share, and the shares are added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
-    /// Which work it is.
+    /// The job.
     pub cause: Cause,
     /// The lowest fault tolerance among its data.
     pub margin: Margin,
     /// Units completed since the job began or the reporting nodes started: see [`WorkKind::unit`].
     pub done: u64,
-    /// So many are left.
+    /// The units that remain.
     pub left: u64,
-    /// About so many bytes are done.
+    /// The approximate bytes completed.
     pub done_bytes: u64,
-    /// About so many bytes are left.
+    /// The approximate bytes that remain.
     pub left_bytes: u64,
-    /// How fast it has gone lately.
+    /// The recent throughput.
     pub bytes_per_second: u64,
     /// The reason for a delay, if any.
     pub held_up: Option<String>,
@@ -262,8 +262,9 @@ impl ClusterMap {
     /// Whether a pause holds back a slot's move.
     ///
     /// A group moves one slot at a time. A running move therefore continues while an unpaused one
-    /// waits for it, or a paused rebalance would block a rebuild (D4). Likewise, the move must
-    /// finish before the slot can leave its target disk.
+    /// waits for it; otherwise a paused rebalance would block a rebuild (D4). It also continues if
+    /// its target is draining or suspect and drains are not paused, because the slot can leave
+    /// that disk only after the move.
     pub fn is_move_held(
         &self,
         group: &PlacementGroup,

@@ -32,14 +32,14 @@ pub(crate) struct Position {
     pub(crate) offset: u64,
 }
 
-/// What a batch begins with.
+/// The header of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BatchHeader {
     /// Random, the same in all files of a log: no payload of a client can imitate a batch.
     pub(crate) log_id: u64,
     /// Of the file; higher with each use of a file.
     pub(crate) generation: u64,
-    /// Of its first record.
+    /// The sequence number of its first record.
     pub(crate) lsn: u64,
     /// Everything up to here was on stable storage before this batch was written.
     pub(crate) synced: Position,
@@ -186,7 +186,7 @@ impl Kind {
     }
 }
 
-/// What a record begins with.
+/// The header of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RecordHeader {
     pub(crate) kind: Kind,

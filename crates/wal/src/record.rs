@@ -28,7 +28,7 @@ pub struct Entry {
     pub index: u64,
     /// The term under which it was proposed.
     pub term: u64,
-    /// What it says; opaque here.
+    /// The payload, which is opaque to the log.
     pub payload: Bytes,
 }
 
@@ -98,7 +98,7 @@ pub struct GroupState {
     pub first_index: Option<u64>,
     /// Index and term of the last entry that is here.
     pub last: Option<(u64, u64)>,
-    /// What the group began with.
+    /// The payload of the group's creation record.
     pub created: Option<Bytes>,
     /// The snapshot whose installation was begun and not ended.
     pub installing: Option<Bytes>,

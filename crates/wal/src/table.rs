@@ -12,11 +12,11 @@ use ashlar_types::RangeId;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Where a record lies.
+/// The location of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) generation: u64,
-    /// Of its header.
+    /// The offset of its header.
     pub(crate) offset: u64,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Group {
     live_bytes: u64,
 }
 
-/// What is live in a file.
+/// The live data in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Live {
     pub(crate) entries: u64,
@@ -310,12 +310,12 @@ impl Table {
         self.files.live.first_key_value().map(|(generation, _)| *generation)
     }
 
-    /// What is live in a file.
+    /// The live data in a file.
     pub(crate) fn live(&self, generation: u64) -> Live {
         self.files.live.get(&generation).copied().unwrap_or_default()
     }
 
-    /// What is live in all files.
+    /// The live bytes in all files.
     pub(crate) fn all_live_bytes(&self) -> u64 {
         self.files.live.values().map(|live| live.bytes).sum()
     }

@@ -52,7 +52,7 @@ pub(crate) struct Shared {
     pub(crate) running: watch::Sender<u8>,
 }
 
-/// What lies under the mutex.
+/// The state that the mutex protects.
 pub(crate) struct State {
     pub(crate) table: Table,
     pub(crate) queue: VecDeque<Queued>,
@@ -87,7 +87,7 @@ pub(crate) struct Queued {
 pub(crate) enum Item {
     /// Of a group; with the sequence of its first entry.
     Record { group: RangeId, record: Record, first_sequence: u64 },
-    /// Of the node.
+    /// A note of the node.
     Note { key: u64, note: Note },
 }
 

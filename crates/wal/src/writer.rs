@@ -87,7 +87,7 @@ struct Taken {
     oldest: u64,
 }
 
-/// What there is to do.
+/// The writer's next action.
 enum Work {
     Taken(Taken),
     None,

@@ -84,7 +84,7 @@ pub enum DialError {
     Connect {
         /// The node.
         address: String,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
     /// The connection broke: the request may have been received.
@@ -92,7 +92,7 @@ pub enum DialError {
     Broken {
         /// The node.
         address: String,
-        /// Why.
+        /// The cause.
         source: hyper::Error,
     },
 }

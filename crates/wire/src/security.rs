@@ -175,9 +175,9 @@ pub enum Security {
     Plain,
     /// Mutual TLS.
     Mutual {
-        /// For connections made.
+        /// For outgoing connections.
         client: Arc<ClientConfig>,
-        /// For connections accepted.
+        /// For incoming connections.
         server: Arc<ServerConfig>,
     },
 }

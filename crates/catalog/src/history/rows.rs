@@ -100,7 +100,7 @@ pub(crate) enum Role {
     Replaced,
     /// This principal has removed it.
     Deleted(String),
-    /// It is no version, but the content that so many versions share.
+    /// Shared content, with the numbers of live and hidden versions that use it.
     Content { live: u64, hidden: u64 },
 }
 

@@ -50,7 +50,7 @@ pub struct Weather {
     pub latency: Duration,
     /// The maximum additional delay.
     pub jitter: Duration,
-    /// Of one connection.
+    /// The bandwidth of one connection.
     pub bytes_per_ms: u64,
     /// So many of a million sends are lost once, and come late.
     pub lost_per_million: u32,

@@ -95,7 +95,7 @@ impl Life {
         self.state().paused.get_or_insert_default();
     }
 
-    /// It goes on.
+    /// Resumes the process.
     pub fn resume(&self) {
         let waiting = self.state().paused.take();
         waiting.into_iter().flatten().for_each(Waker::wake);

@@ -220,9 +220,9 @@ impl Duties {
         }
     }
 
-    /// Makes a node that its peers refuse unready. If it is a stale image or a clone, its disks may
-    /// be stale too, which its directory cannot reveal. They are taken out of service, so that
-    /// shards they lack count as unknown and not as lost (D4).
+    /// Marks a node as unready once its peers refuse it. Such a node serves no metadata. If it is a
+    /// stale image or a clone, its disks may be stale too, which its directory cannot reveal. They
+    /// are taken out of service, so that shards they lack count as unknown and not as lost (D4).
     pub(crate) async fn leave_when_outdated(self) {
         let why = self.announcer.until_outdated().await;
         self.readiness.set("node", false, &why);
