@@ -70,7 +70,7 @@ pub enum Failure {
     /// in doubt, the error is [`Failure::Unknown`] instead.
     #[error("invalid response from another node: {detail}")]
     Protocol {
-        /// What was wrong with the response.
+        /// The defect in the response.
         detail: String,
     },
 }

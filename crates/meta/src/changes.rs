@@ -1,4 +1,4 @@
-//! Tells background workers which local replicas have changed, so that they need not poll idle ones.
+//! Reports to background workers which local replicas have changed, so that they need not poll idle ones.
 
 use ashlar_types::RangeId;
 use parking_lot::Mutex;

@@ -523,7 +523,7 @@ fn has_followed(state: &State, own: u64) -> bool {
     vote.is_some_and(|vote| vote.committed && vote.leader_id.voted_for != own)
 }
 
-/// The library would refuse a command too, but if it stops first, its error does not say whether the command reached the log.
+/// The library would refuse a command too, but if it stops first, its error does not show whether the command reached the log.
 fn check_leadership(raft: &Raft) -> Result<(), NotDone> {
     if raft.metrics().borrow_watched().running_state.is_err() {
         return Err(NotDone::Leader(None));

@@ -69,7 +69,7 @@ use std::time::Duration;
 
 /// The store counts as stalled when no pending write has completed for this long. Reads of a range time out after as long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// What to do when the log has failed.
+/// The advice appended to a WAL failure message.
 const LOG_ADVICE: &str = "Check the metadata disk for free space and the system log for I/O errors, then restart the node";
 
 /// The status of one Raft group on this node.
@@ -344,7 +344,8 @@ impl MetaNode {
         self.0.groups().iter().map(|group| status(group)).collect()
     }
 
-    /// The replicas that are offline until they are resynced or become readable.
+    /// The replicas that are offline until they are resynced or become readable, and those that are
+    /// moving to this node and are not open yet.
     pub fn damaged(&self) -> Vec<DamagedRange> {
         let told = |Damaged { descriptor, why, standing, .. }| DamagedRange {
             range: descriptor.id,

@@ -32,17 +32,17 @@ use std::time::Duration;
 /// How long a target must refuse writes before a move is redirected. A hung disk may recover, and a
 /// full one may free space.
 const HAND_ON_AFTER: Duration = Duration::from_secs(30);
-/// The shards that are forwarded concurrently.
+/// The number of shards that are forwarded concurrently.
 const HANDED_AT_ONCE: usize = 4;
 /// The size of one verified read.
 const PIECE_BYTES: u64 = 256 << 10;
 /// How long to wait for a moment without open writes to the slot.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// The redirects from one disk before the backoff starts. Few more slots are moving to a disk when
-/// it fails.
+/// The number of redirects from one disk before the backoff starts. It covers most of the moves
+/// that are in progress to a disk when it fails.
 const TRIES_AT_ONCE: u32 = 4;
-/// The number of times that the backoff doubles, to most of a day.
+/// The number of times that the backoff doubles, up to about 17 hours.
 const DOUBLED_MAX: u32 = 11;
 
 /// The time since which the target of a move has refused writes.

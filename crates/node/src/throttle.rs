@@ -121,7 +121,7 @@ impl Throttle {
         if self.has_moved { self.rate } else { self.most }
     }
 
-    /// Adjusts the rate after an interval. `has_moved` tells whether this node did any work for a
+    /// Adjusts the rate after an interval. `has_moved` is whether this node did any work for a
     /// move in it.
     pub(crate) fn adjust(&mut self, seen: Waits, has_moved: bool) {
         let (are_known, are_seen) = (self.usual != [None; 2], seen != [None; 2]);

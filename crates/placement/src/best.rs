@@ -13,7 +13,8 @@ impl Planner<'_> {
     pub fn better_profile(self) -> Option<Profile> {
         let map = self.map;
         let (domains, basic) = (Domains::of(self), *profiles(map, &Settings::default()).first()?);
-        // 2+2 is used instead of 1+1, so a third node makes it due for a change too.
+        // Two nodes may use 2+2 in place of 1+1. A third node ends that too, although 2+1 is
+        // narrower.
         let outgrows = |now: Profile| {
             basic.width() > now.width() || (now == RS_2_2 && basic == Profile::RS_2_1)
         };

@@ -77,7 +77,7 @@ impl Balancer<'_> {
         is_needed
     }
 
-    /// Whether `node` is empty and can replace no voter until others make room for one more peer.
+    /// Whether `node` is empty and can replace no voter until others free capacity for one more peer.
     fn is_shut_out(&self, node: NodeId) -> bool {
         let admits = |set: &Vec<NodeId>| {
             set.iter().any(|&from| {

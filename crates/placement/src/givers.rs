@@ -29,7 +29,7 @@ impl Givers {
         Self { slots, open_zones }
     }
 
-    /// Tells whether the zone of a disk allows it to give any slot to `taker`.
+    /// Reports whether the zone of a disk allows it to give any slot to `taker`.
     pub(crate) fn may_give_to(&self, solver: &Solver<'_>, taker: usize) -> impl Fn(usize) -> bool {
         let zone = solver.zone(taker);
         let is_open = self.open_zones.contains(&zone);

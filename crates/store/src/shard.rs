@@ -20,11 +20,11 @@ pub struct ShardMeta {
     pub profile: Profile,
     /// The placement group of its extent.
     pub pg: PgId,
-    /// That group's epoch when it was written.
+    /// The group's epoch when the shard was written.
     pub pg_epoch: Epoch,
-    /// The bucket for which it was written: for audits.
+    /// The bucket for which the shard was written. Used by audits.
     pub bucket: BucketId,
-    /// Its length.
+    /// The shard's length in bytes.
     pub length: u64,
     /// The node's wall clock at the write. It is displayed, never compared.
     pub created_ms: u64,

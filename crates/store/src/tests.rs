@@ -284,7 +284,7 @@ async fn thousands_are_deleted_with_one_sync_and_an_answer_for_each() {
         }
     }
     put(&store, 3_000, 100_000).await.unwrap();
-    // room for the next checkpoint, but for no prefill and no new segment from here on
+    // space for the next checkpoint, but for no prefill and no new segment from here on
     free_bytes.store((1 << 20) + 400_000, Ordering::SeqCst);
     put(&store, 3_001, 10).await.unwrap();
     let before = settled(&host, &syncs).await;

@@ -27,7 +27,7 @@ impl Client {
         self.0.inline_limits.cluster.load(Ordering::Relaxed)
     }
 
-    /// Reads the cluster's limit, and reports that of `node` if it has changed. `is_filling` tells whether the node's
+    /// Reads the cluster's limit, and reports that of `node` if it has changed. `is_filling` is whether the node's
     /// metadata disk is filling up, and is `None` if it has none.
     pub async fn refresh_inline_limit(
         &self,

@@ -29,7 +29,8 @@ pub(super) struct ShardStream {
 }
 
 impl ShardStream {
-    /// Sends no request yet. `range` covers whole cells. Returns `None` if there is no home.
+    /// Sends no request yet. `range` covers whole cells. `homes` are the disks to try, in order.
+    /// Returns `None` if there are none.
     pub(super) fn new(
         extent: ExtentId,
         slot: Slot,
@@ -56,7 +57,7 @@ impl ShardStream {
         }
     }
 
-    /// Reads a cell from the current home and records the latency of its disk.
+    /// Reads a cell from the current disk and records that disk's latency.
     async fn timed_read(&mut self, inner: &Inner) -> Result<Frames, ShardError> {
         let (clock, disk, is_first) = (&inner.host.clock, self.disk(), self.response.is_none());
         let started = clock.now();
@@ -72,7 +73,7 @@ impl ShardStream {
             return reading.await;
         };
         let took = clock.now() - started;
-        // A cell that was already buffered says nothing about the disk.
+        // A cell that was already buffered does not measure the disk's latency.
         if cell.is_ok() && (is_first || took >= inner.config.hedge_after_min) {
             inner.health.read_took(disk, took);
         }

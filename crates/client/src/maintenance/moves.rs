@@ -47,7 +47,7 @@ impl Client {
         self.0.map_where(patience, |map| map.epoch > epoch).await;
     }
 
-    /// Pings all data nodes, which tells them this client's map epoch.
+    /// Pings all data nodes, which sends them this client's map epoch.
     pub async fn tell_epoch(&self) {
         crate::cluster::pings::announce_epoch(&self.0).await;
     }
@@ -180,7 +180,7 @@ impl Client {
         }
     }
 
-    /// Tells the root that a slot move is complete, which assigns the slot to its target disk.
+    /// Reports to the root that a slot move is complete, which assigns the slot to its target disk.
     pub async fn switch(&self, step: SlotMove) -> Result<(), Failure> {
         self.root(RootOp::Switch(step)).await.map(drop)
     }

@@ -55,7 +55,7 @@ impl Client {
         }
     }
 
-    /// Advances cluster time to at least `now_ms`. It also tells the root a time by which it was recording settings.
+    /// Advances cluster time to at least `now_ms`. It also sends the root a time by which it was recording settings.
     pub async fn advance_time(&self, now_ms: u64) -> Result<(), Failure> {
         self.root_attributed(RootOp::AdvanceTime { now_ms }).await.map(drop)
     }

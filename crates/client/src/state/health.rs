@@ -569,7 +569,7 @@ impl Health {
                 disk.move_per_mille = status.move_per_mille;
                 disk.waiting_groups = status.waiting_groups.into_iter().map(PgId).collect();
                 if !was_up {
-                    // Waits during the node's outage say nothing about the disk's speed.
+                    // Waits during the node's outage do not measure the disk's speed.
                     disk.write_pace = WritePace::default();
                 }
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// The number of latencies that are kept.
 pub(crate) const SAMPLES: usize = 128;
-/// Fewer samples say nothing about a percentile.
+/// The minimum number of samples for a meaningful percentile.
 pub(crate) const SAMPLES_MIN: usize = 16;
 
 /// A ring of microseconds that needs no lock. A reader may miss a sample that is being added.

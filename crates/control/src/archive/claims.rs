@@ -18,7 +18,7 @@ pub(super) struct Claims(BTreeMap<u64, Session>);
 struct Session {
     expires: Monotonic,
     streams: BTreeSet<Stream>,
-    /// False for a new session, and after damage that the leader has not been told of.
+    /// False for a new session, and after damage that the leader has not been notified of.
     is_informed: bool,
 }
 
@@ -34,7 +34,7 @@ impl Claims {
         !std::mem::replace(&mut session.is_informed, true)
     }
 
-    /// Tells every leader, because whatever damaged one copy may have damaged others.
+    /// Notifies every leader, because whatever damaged one copy may have damaged others.
     pub(super) fn report_damage(&mut self) {
         self.0.values_mut().for_each(|session| session.is_informed = false);
     }

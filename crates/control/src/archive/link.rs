@@ -1,6 +1,6 @@
 //! Combines the appends and probes of all ranges that this node leads into batches for one disk.
 //!
-//! An idle link sends an empty batch. That renews its claims on the disk's copies, and the reply says if they must be probed.
+//! An idle link sends an empty batch. That renews its claims on the disk's copies, and the reply reports whether they must be probed.
 
 use super::peers::{Peers, STORE_TIMEOUT};
 use super::protocol::{Batch, Fault, RENEW_AFTER_MAX, Stored};
@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 
-/// A probe finds lost files, and tells the disk's node that the copies are in use.
+/// A probe finds lost files, and notifies the disk's node that the copies are in use.
 pub(super) const PROBE_EVERY: Duration = Duration::from_secs(10);
 /// Lets the other ranges of a round join the batch.
 const GATHER_FOR: Duration = Duration::from_millis(20);

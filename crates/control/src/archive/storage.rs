@@ -37,7 +37,7 @@ pub(super) struct Storage {
     disks: Mutex<BTreeMap<DiskId, Arc<ArchiveDisk>>>,
 }
 
-/// What the copies on one disk share.
+/// The state shared by the copies on one disk.
 struct ArchiveDisk {
     id: DiskId,
     jobs: Arc<Semaphore>,
@@ -53,7 +53,8 @@ pub(super) struct StoredCopy {
     pub(super) stream: Stream,
     dir: CopyDir,
     shared: Arc<ArchiveDisk>,
-    /// `None`: the files must be read. The disk job holds the lock, so it outlasts a cancelled request.
+    /// `None` until the state is loaded from the files. The disk job holds the lock, so the lock
+    /// outlasts a cancelled request.
     state: Arc<tokio::sync::Mutex<Option<CopyState>>>,
     times: Mutex<Times>,
 }
@@ -70,7 +71,8 @@ impl Storage {
         Self { host: host.clone(), data, copies: Mutex::default(), disks: Mutex::default() }
     }
 
-    /// `pin` shows that the journal has the segment to append.
+    /// Executes a leader's request. With `pin`, the journal already holds the segment, so the
+    /// append is not synced.
     pub(super) async fn serve(
         &self,
         request: StoreRequest,

@@ -58,12 +58,12 @@ pub(crate) enum Task {
     RevisitAfter(Duration),
 }
 
-/// What this node has learned about one revision of a feed.
+/// This node's record of one revision of a feed.
 struct Seen {
     revision: Generation,
     /// When this node first saw the revision, or the deletion of the bucket.
     since: Monotonic,
-    /// Read after the revision was seen, so that it is no older than the setting behind that revision.
+    /// Read after the revision was seen, so that it is no older than the setting that created that revision.
     setting: Option<(Monotonic, Setting)>,
 }
 

@@ -1,6 +1,6 @@
 //! Applies lifecycle rules in the ranges that this node leads.
 //!
-//! A bucket is scanned only once its summary says that an action may be due, and at most 24 times a day.
+//! A bucket is scanned only once its summary shows that an action may be due, and at most 24 times a day.
 
 mod plan;
 mod rules;

@@ -106,7 +106,7 @@ pub(crate) struct Queue {
     map: Option<Arc<ClusterMap>>,
 }
 
-/// What a round has left in a queue.
+/// The work that a round has left in a queue.
 enum Left {
     /// Nothing, or extents that the next round may collect.
     Ready,

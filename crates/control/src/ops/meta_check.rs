@@ -17,7 +17,7 @@ const ASKED_AT_ONCE: usize = 8;
 pub struct RangeReport {
     /// The range.
     pub range: RangeId,
-    /// Its replicas, by node; an error says why one has no answer.
+    /// Its replicas, by node; an error explains why one has no answer.
     pub replicas: Vec<(NodeId, Result<ReplicaReport, String>)>,
 }
 

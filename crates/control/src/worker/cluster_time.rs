@@ -375,7 +375,7 @@ mod tests {
             let time = TimeNow::of(1_000_000, clock_ms);
             1_000_000 + millis(time.counted_from_step(half_a_minute))
         };
-        // the next step, five seconds from now, says 1,060,000
+        // the next step, five seconds from now, sets the time to 1,060,000
         assert_eq!(ends(Some(1_055_000)), 1_085_000);
         assert_eq!(ends(Some(900_000)), 1_050_000, "it says no more than 1,035,000 then");
         assert_eq!(ends(Some(99_000_000)), 1_200_000, "and no more than 1,140,000 then");

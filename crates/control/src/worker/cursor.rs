@@ -1,6 +1,6 @@
 //! The durable position of a range worker, from which it resumes after a restart or a change of leader.
 //!
-//! A cursor only says where to start. It may be stale, missing, or outside the range after a split, so a worker that resumes
+//! A cursor is only a starting point. It may be stale, missing, or outside the range after a split, so a worker that resumes
 //! must visit the earlier keys afterwards. Each change is a log entry: a scan that finds no work must not move its cursor.
 
 use crate::worker::leading::Leading;

@@ -25,7 +25,7 @@ pub(crate) type PerRange<T> = Vec<(RangeDescriptor, T)>;
 
 /// Background work of range leaders. Two nodes may both believe that they lead, so tasks must be idempotent.
 pub(crate) trait RangeWorker: Send + Sync + 'static {
-    /// What a survey finds in one range.
+    /// The result of a survey of one range.
     type Backlog: Send;
     /// A unit of work in one range.
     type Task: Send;

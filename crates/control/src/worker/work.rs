@@ -29,7 +29,7 @@ impl Work {
         self.shown.lock()
     }
 
-    /// Replaces the published jobs of the worker called `duty`.
+    /// Replaces the published jobs of the named background worker.
     pub fn show(&self, duty: &'static str, jobs: Vec<Job>) {
         self.shown().insert(duty, jobs);
     }

@@ -50,7 +50,7 @@ pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 const PART_BYTES: usize = 256 * 1024;
 /// An export reads this many rows at a time.
 const STEP_ROWS: usize = 256;
-/// Ends a step early. Rows of inline content do not reach it.
+/// Ends an export step before [`STEP_ROWS`] if the rows are unusually large.
 const STEP_BYTES_MAX: usize = 4 << 20;
 /// The number of parts buffered ahead of the receiver.
 pub(crate) const PARTS_AHEAD: usize = 4;

@@ -1,6 +1,8 @@
-//! One end of the node heartbeats from a leader's node to a follower's node, with the sleeping ranges that they cover.
+//! One end of a heartbeat session between a leader's node and a follower's node, with the sleeping
+//! ranges that it covers.
 //!
-//! Messages carry only changes. After any failure the session is closed and its ranges wake, so nothing is ever resent.
+//! Messages carry only changes. After any failure the session is closed and its ranges wake, so
+//! nothing is ever resent.
 
 use crate::raft::LogId;
 use ashlar_host::Monotonic;
@@ -52,7 +54,7 @@ impl Session {
         state.changes.insert(range, None);
     }
 
-    /// Whether the range sleeps and the peer has been told.
+    /// Whether the range sleeps and that change has been taken for sending to the peer.
     pub(crate) fn covers(&self, range: RangeId) -> bool {
         let state = self.state.lock();
         state.ranges.contains(&range) && !state.changes.contains_key(&range)

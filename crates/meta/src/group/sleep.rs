@@ -36,7 +36,7 @@ pub(super) struct SleepState {
     needs_lease: bool,
 }
 
-/// Dropping it wakes the replica and tells its peers.
+/// Dropping it wakes the replica and notifies its peers.
 struct Asleep {
     range: RangeId,
     role: Role,

@@ -31,8 +31,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
-/// Set in a node id to form its `reached_key`. `life` uses the key `u64::MAX`, so no small id,
-/// including 0, may map to that.
+/// Set in a node id to form its `reached_key`. `restore_generation` uses the key `u64::MAX`, so no
+/// small id, including 0, may map to that.
 const BEYOND_IDS: u64 = 1 << 63;
 
 /// One start of a node. The default value means unknown.

@@ -34,7 +34,7 @@ impl Successors {
         Self(join_all(asked).await.into_iter().collect())
     }
 
-    /// Whether any voter has said that it may lead.
+    /// Whether any voter has confirmed that it may lead.
     pub(crate) fn has_confirmed(&self) -> bool {
         self.0.values().any(|may_lead| *may_lead == Some(true))
     }

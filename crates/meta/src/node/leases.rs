@@ -67,7 +67,8 @@ impl Leases {
         true
     }
 
-    /// Whether no node can hold a lease without having `revision`.
+    /// Acknowledges `revision` if every node has applied it or can hold no earlier lease, and
+    /// returns whether it did. From then on, [`Self::grant`] refuses earlier revisions.
     pub(crate) fn acknowledge(
         &mut self,
         revision: u64,

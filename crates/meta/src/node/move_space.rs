@@ -14,7 +14,7 @@ pub(super) const NO_SPACE_FOR_MOVES: &str = "ashlar-no-space-for-moves";
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Inner {
-    /// Asks only the voters whose heartbeat replies say that they are below their reserve.
+    /// Asks only the voters whose heartbeat replies report that they are below their reserve.
     pub(super) async fn has_space_for_moves(&self, range: RangeId) -> bool {
         let Some(group) = self.group(range).filter(|_| self.room.allows_moves()) else {
             return false;

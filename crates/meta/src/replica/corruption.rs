@@ -149,7 +149,7 @@ impl Corruption {
         self.found.request();
     }
 
-    /// Marks the store for a rebuild and returns the operator's message. `counts` tells whether the
+    /// Marks the store for a rebuild and returns the operator's message. `counts` is whether the
     /// disk may be at fault.
     fn condemn(&self, why: &str, counts: impl FnOnce() -> bool) -> String {
         let noted = ashlar_map::condemn(&*self.host.disk, &self.map, why);

@@ -32,7 +32,8 @@ use crate::raft::Vote;
 use ashlar_host::Monotonic;
 use ashlar_types::{RangeDescriptor, RangeId};
 
-/// A replica that is not opened, because it lacks something that it had acknowledged, or because its snapshot cannot be read.
+/// A replica that is not open because it has lost acknowledged data, its snapshot cannot be read,
+/// or it is still moving to this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DamagedRange {
     /// The range.

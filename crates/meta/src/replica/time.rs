@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The limit for extrapolating cluster time with the monotonic clock. The root's leader advances it
-/// every minute, so a longer standstill has a cause and is respected.
+/// The limit for extrapolating cluster time with the monotonic clock. The root's leader advances
+/// cluster time every minute. After a longer gap it may have stopped, and timestamps must not run
+/// ahead of it.
 const EXTRAPOLATION_MAX: Duration = Duration::from_secs(120);
 
 /// The source of timestamps for one range's entries.

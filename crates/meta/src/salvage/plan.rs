@@ -148,7 +148,7 @@ impl Sources {
     fn record(&self, salvage: &mut Salvage, state: &Replayed) {
         let (generation, quorum) = (state.next() / LOST, self.quorum(state, &salvage.splits));
         let is_newest = generation == salvage.generation;
-        // Cluster time falls behind with every restart.
+        // Cluster time lags further with every restart, so use the archiving time if it is later.
         let archives = self
             .archives
             .iter()

@@ -42,7 +42,7 @@ pub(crate) const INSTALLED_AT_ONCE: usize = 4;
 const LEFT_BYTES_MAX: u64 = 128 << 20;
 /// Smaller files skip the free-space check.
 const CHECKED_FROM_BYTES: u64 = 1 << 20;
-/// A start verifies files up to this size at once, which costs little more than opening them.
+/// Files up to this size are verified during startup, which costs little more than opening them.
 const VERIFIED_AT_START_BYTES_MAX: u64 = 1 << 20;
 
 /// Why a snapshot file cannot be used.
@@ -656,7 +656,7 @@ impl Snapshots {
         self.directory.join(format!("range-{}.{kind}", self.range))
     }
 
-    /// The newest snapshot, verified; `None`: there is none.
+    /// The newest snapshot, verified, or `None` if there is none.
     pub(crate) fn newest(&self) -> Result<Option<SnapshotFile>, SnapshotError> {
         let path = self.path("snapshot");
         if self.disk.exists(&path) {

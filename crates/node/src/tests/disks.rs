@@ -403,7 +403,7 @@ async fn l1_a_node_says_that_a_disk_goes_on_failing_to_read() {
     const SHARDS: u64 = 12;
     let (mut several, clock) = (Several::new(), Arc::new(HandClock::default()));
     several.host.clock = clock.clone();
-    // two shards have no room in one segment
+    // two shards do not fit in one segment
     let disks = several.dirs[..1].to_vec();
     let config = DataConfig { large_segment_bytes: 1 << 20, ..config(disks) };
     let node = several.start_with(config).await.unwrap();

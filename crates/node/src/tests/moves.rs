@@ -356,7 +356,7 @@ async fn c6_what_was_collected_while_it_moved_is_not_left_behind() {
     fleet.all_learn();
     let target = &fleet.nodes[3];
     target.incoming.begin(step);
-    // the collector asks the target first: it has no such shard yet, and says so
+    // the collector asks the target first: it has no such shard yet, and reports that
     let store = fleet.store(fleet.disks[3]);
     target.incoming.deleted(&store, &[key(2)]);
     assert!(!store.delete(key(2)).await.unwrap());

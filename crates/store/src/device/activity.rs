@@ -1,4 +1,4 @@
-//! Tells a saturated disk from a hung one. Requests wait on both, but a saturated disk keeps completing transfers at its usual
+//! Distinguishes a saturated disk from a hung one. Requests wait on both, but a saturated disk keeps completing transfers at its usual
 //! rate.
 
 use super::visits::ANSWER_MAX;

@@ -68,7 +68,7 @@ impl Entry {
         is_short.then_some(Condemned { segment, from, to, copy: None, era })
     }
 
-    /// Reads a part; every block that it touches is verified first (D5). Blocks.
+    /// Reads a byte range, after verifying every block that it touches (D5). Blocking I/O.
     pub(crate) fn read(
         &self,
         pool: &Arc<FramePool>,
@@ -124,7 +124,7 @@ impl Entry {
         }
     }
 
-    /// Verifies all of it. Blocks.
+    /// Verifies the whole shard. Blocking I/O.
     pub(crate) fn verify(&self, pool: &Arc<FramePool>) -> Result<(), StoreError> {
         if self.segment.header.class == Class::Small {
             return self.read_small(Source::Disk).map(drop);
@@ -139,7 +139,7 @@ impl Entry {
         Ok(())
     }
 
-    /// Verifies the blocks `from..to` of a large shard. Blocks.
+    /// Verifies the blocks `from..to` of a large shard. Blocking I/O.
     pub(crate) fn verify_blocks(
         &self,
         pool: &Arc<FramePool>,
@@ -150,7 +150,7 @@ impl Entry {
     }
 
     /// Reads a small shard without verifying it, so that compaction can move a damaged one
-    /// unchanged. Blocks.
+    /// unchanged. Blocking I/O.
     pub(crate) fn read_unverified(&self) -> Result<Vec<u8>, StoreError> {
         self.small_content(Source::Disk)
     }

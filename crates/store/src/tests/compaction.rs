@@ -187,7 +187,7 @@ async fn a_full_disk_takes_as_much_again_as_was_deleted() {
         count += 1;
     }
     assert!(count > 1_800, "{count}");
-    // every second one: no segment is nearly all garbage, so that room comes back only because it is short
+    // every second one: no segment is nearly all garbage, so only the shortage of space triggers compaction
     delete(&store, (0..count).step_by(2)).await;
     let again = 10_000 + count / 3;
     for counter in 10_000..again {

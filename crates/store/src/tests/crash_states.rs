@@ -276,7 +276,7 @@ async fn look_at(image: &SimDisk, contents: &mut Contents, is_opened_again: bool
     let shown = read_all(&store, contents);
     let damaged = shown.values().filter(|seen| **seen == Seen::Damaged).count() as u64;
     assert!(store.recovered().damaged <= damaged, "{:?} of {damaged}", store.recovered());
-    // a full disk has room again, but none to prefill
+    // a full disk has free space again, but none to prefill
     image.set_capacity(Some(CAPACITY));
     super::put(&store, PROBE, 40).await.expect("the disk takes more");
     if !is_opened_again {
@@ -329,7 +329,7 @@ async fn a_cut_while_small_shards_are_put() {
 async fn a_cut_while_large_shards_are_put() {
     let mut script = Script::on_a_new_disk().await;
     script.put(&[(1, LARGE)]).await;
-    // one that is never ended, one that ends early, and two at once behind them
+    // one that is never ended, one that ends early, and two at once after them
     let given_up = script.store.begin(meta(2, LARGE)).await.expect("begins");
     script.note([(3, there(10).or_absent())]);
     let mut short = script.store.begin(meta(3, LARGE)).await.expect("begins");

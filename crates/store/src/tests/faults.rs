@@ -261,7 +261,7 @@ async fn a_lost_write_of_the_superblock_leads_to_no_number_that_is_used_twice() 
     put(&store, 1, 500).await.expect("puts");
     drop(store);
     sim.cut(CutStyle::KeepAll);
-    // the second open says that it has raised the incarnation, and has not
+    // the second open reports a raised incarnation, but that write is lost
     let disk = faulty(&sim);
     disk.add(Fault::always(Operation::Write, Trouble::Lost).on("ashlar.super"));
     let store = open(&disk).await.expect("opens");
@@ -405,7 +405,7 @@ async fn a_page_that_cannot_be_read_costs_what_lies_there_and_no_disk() {
         }
         drop(store);
         sim.cut(CutStyle::KeepAll);
-        // behind the headers of the segments
+        // reads fail after the segment headers have been read
         let after = segments(&sim, class).len() as u64;
         let fails = Fault::always(Operation::Read, FAILS).on(&format!("/seg/{class}"));
         let disk = faulty(&sim);
@@ -434,7 +434,7 @@ async fn await_helper(store: &Store) {
 
 #[tokio::test]
 async fn d4_what_cannot_be_read_after_a_cut_is_neither_cut_off_nor_punched() {
-    // behind the header of the segment and, for the trailer, behind that of the shard
+    // reads fail after the segment header and, for the trailer, after the shard header
     for (page, after) in [("header", 1), ("trailer", 2)] {
         let sim = new_disk();
         let store = open(&faulty(&sim)).await.expect("opens");
@@ -461,7 +461,7 @@ async fn d4_what_cannot_be_read_after_a_cut_is_neither_cut_off_nor_punched() {
 
 #[tokio::test(start_paused = true)]
 async fn d4_what_can_be_read_a_moment_later_is_there_after_a_cut() {
-    // behind the header of the segment, and then those of the shard; pages are asked for once more by themselves
+    // reads fail after the segment header and the shard's earlier pages; a page read is retried once
     for (what, after, count) in [("header", 1, 2), ("trailer", 2, 2), ("content", 3, 1)] {
         let sim = new_disk();
         let store = open(&faulty(&sim)).await.expect("opens");
@@ -637,7 +637,7 @@ impl ManyPlaces {
         let store = Store::open(&host, config(), owner).expect("opens");
         let many = Self { disk, clock, store };
         for counter in Self::ALL {
-            // two have no room in one segment
+            // two do not fit in one segment
             put(&many.store, counter, 300_000).await.expect("puts");
         }
         assert_eq!(
@@ -812,7 +812,7 @@ async fn a_disk_that_fails_beside_what_is_moved_takes_no_more_writes() {
     put(&store, 63, 3_000).await.expect("puts");
     until(&store, "it is prefilled", |space| space.small_bytes == 2 * 262_144).await;
     await_helper(&store).await;
-    // of the deletion, of a new segment, of what is moved there, and then of the prefill behind it
+    // the syncs of the deletion, the new segment and the moved shards succeed; that of the next prefill fails
     disk.add(Fault::once(Operation::Sync, FAILS, 3).on("/seg/s-"));
     delete(&store, 0..61).await;
     until(&store, "it fails", |_| disk.struck() == 1).await;

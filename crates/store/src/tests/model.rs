@@ -113,7 +113,7 @@ impl World {
         }
     }
 
-    /// Either order is right, and the store says which one it was.
+    /// Either order is right, and the store reports which one it was.
     async fn race(&mut self, counters: impl Iterator<Item = u64>, length: usize) {
         let counters: Vec<u64> = counters.collect();
         let keys: Vec<ShardKey> = counters.iter().copied().map(key).collect();

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const DIR: &str = "/disk";
 
-/// What a client knows of a shard after a cut.
+/// A client's knowledge of a shard after a power loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Known {
     /// Acknowledged.

@@ -164,7 +164,7 @@ async fn c6_what_is_torn_stays_away_also_where_a_full_disk_moves_the_tombstone_o
     disk.set_capacity(Some(used(&disk)));
     let store = open(&disk).await;
     assert_eq!((store.recovered().torn, store.contains(key(1))), (1, false));
-    // there is room again, and compaction is the first to write
+    // there is free space again, and compaction is the first to write
     disk.set_capacity(None);
     store.core.wake();
     until(&store, "the tombstone is moved again", |_| !has(&store, moves)).await;

@@ -146,7 +146,7 @@ pub(super) fn lose_checkpoints(disk: &SimDisk) {
     disk.sync_dir(&Path::new(DIR).join("idx")).unwrap();
 }
 
-/// What a client knows of a shard after a cut.
+/// A client's knowledge of a shard after a power loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Known {
     There(usize),

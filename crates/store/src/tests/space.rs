@@ -202,7 +202,7 @@ async fn where_a_long_shard_finds_no_room_a_shorter_one_still_does() {
     let store = open(&disk).await;
     put(&store, 1, LARGE).await.unwrap();
     disk.set_capacity(Some(used(&disk)));
-    // there is room for five more in the segment, and for no other segment
+    // there is space for five more in the segment, and for no other segment
     assert_eq!(put(&store, 2, 1_900_000).await, Err(StoreError::Full));
     for counter in 3..8 {
         put(&store, counter, LARGE).await.unwrap();

@@ -63,7 +63,7 @@ async fn l1_a_segment_that_ends_in_a_hole_is_as_sparse_after_a_scan() {
     disk.cut(CutStyle::KeepAll);
     lose_checkpoints(&disk);
     let store = open(&disk).await;
-    // behind each of the two no header is left that would tell how long their segments are
+    // no header remains after either of the two to show the length of its segment
     assert_eq!(store.compact_step(u64::MAX).await, 2 * large_span(LARGE as u64));
     until(&store, "the files go", |space| space.large_segments == 1).await;
     for counter in LEFT {
@@ -165,7 +165,7 @@ async fn moves_take_nothing_of_the_reserve() {
     disk.cut(CutStyle::KeepAll);
     disk.set_capacity(Some(used(&disk) + (1 << 20)));
     let store = open_with(&disk, 1 << 20).await;
-    // the last segment has room for four; then there is none
+    // the last segment has space for four; then there is none
     while put(&store, 20 + store.usage().shards, LARGE).await.is_ok() {}
     assert_eq!(store.compact_step(u64::MAX).await, 0);
     assert_reads(&store, 2, LARGE).await;

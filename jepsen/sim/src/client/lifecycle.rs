@@ -28,7 +28,7 @@ struct Stored {
     content: Bytes,
 }
 
-/// What the final audit must find.
+/// The state that the final audit must find.
 pub(crate) struct Expectation {
     stored: Stored,
     survives: bool,

@@ -40,7 +40,7 @@ const PURGED_KEY: &str = "a0";
 /// Separates the generators of this workload from all others.
 const DICE: u64 = 0x0c17 << 48;
 
-/// What the writers and the operator share.
+/// The state that the writers and the operator share.
 struct Shared {
     side: Side,
     options: Options,

@@ -28,7 +28,7 @@ pub(super) struct Version {
     pub(super) error: Option<SourceError>,
 }
 
-/// What happens to a GET.
+/// The handling of a GET.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Fault {
     /// It notifies `held`, and waits for `released`.

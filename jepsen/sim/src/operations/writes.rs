@@ -64,7 +64,7 @@ impl Writes {
 
     pub(super) async fn fill(&self) {
         for key in 0..KEYS {
-            // The log records a failure.
+            // A failed write stays in the log with an unknown outcome.
             drop(self.write(key, Some(self.new_value(key))).await);
         }
     }

@@ -24,7 +24,7 @@ type Segments = Vec<(Stream, Bytes)>;
 #[derive(Default)]
 pub(super) struct GroupCommit {
     waiting: Mutex<Vec<(Segments, oneshot::Sender<JournalPin>)>>,
-    /// The holder writes for all who wait.
+    /// The task that holds this lock writes all waiting batches.
     next_sync: tokio::sync::Mutex<Monotonic>,
 }
 

@@ -1,4 +1,5 @@
-//! The redundancy of the whole cluster now, without a scan of its objects. Where that needs an estimate, the estimate is low.
+//! Assesses the cluster's current fault tolerance without scanning its objects. Estimates err on
+//! the low side.
 
 use super::durability::Margins;
 use super::liveness::Liveness;
@@ -15,7 +16,8 @@ use std::time::Duration;
 /// Entries that are read from each range's repair index, which lists the weakest extents first.
 const REPAIR_ENTRIES: u32 = 100;
 const RANGES_AT_ONCE: usize = 64;
-/// A closed group counts as holding data unless its disks deny that within this time.
+/// A closed group counts as holding data unless its disks report it empty within this time, which
+/// all groups share.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The fault tolerance, and the reasons other than offline hardware why it may be lower than configured.
@@ -30,7 +32,7 @@ pub struct Assessment {
     pub has_degraded_writes: bool,
     /// Whether data in an earlier profile lowers the tolerance.
     pub has_weaker_profile: bool,
-    /// Disks that share both a device and a placement group with another disk.
+    /// Disks that share both a device and an open placement group with another disk.
     pub sharing_disks: BTreeSet<DiskId>,
     /// Whether every range has a majority of working voters.
     pub has_majorities: bool,
@@ -145,7 +147,7 @@ impl Assessment {
                 }
             }
         }
-        // The unread entries have at least so many spare shards, but may be in any group.
+        // Unread entries have at least `unread_spare` spare shards, but may be in any group.
         for group in now.map.groups.values() {
             let unknown = usize::from(group.profile.parity).saturating_sub(unread_spare);
             if unknown > 0 {

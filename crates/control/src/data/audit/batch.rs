@@ -180,7 +180,7 @@ impl Batch<'_> {
             if !shards.are_too_few() {
                 return true;
             }
-            // The range refuses to record all slots, and its refusal tells whether the extent has changed.
+            // The range refuses to record all slots, and its refusal shows whether the extent has changed.
             slots = extent.profile.slots().filter(|&slot| !extent.missing.contains(slot)).collect();
         }
         if matches!(owner, ExtentOwner::Version { .. }) && bug!("loss-of-a-version-not-told") {

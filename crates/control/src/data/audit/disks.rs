@@ -15,7 +15,7 @@ const DISKS_AT_ONCE: usize = 32;
 pub(super) enum Standing {
     /// The shard is on this disk.
     Present(DiskId),
-    /// Its record says that it is missing, or its group was removed.
+    /// Its record marks it as missing, or its group was removed.
     Missing,
     /// Its disk is dead, but may return.
     OnDeadDisk,
@@ -38,7 +38,7 @@ pub(super) fn settled_home(map: &ClusterMap, pg: PgId, slot: Slot) -> Option<Dis
     group.homes.get(usize::from(slot.0)).copied().filter(|_| !moving)
 }
 
-/// What the disks reported for one batch.
+/// The disks' replies for one batch.
 pub(super) struct Disks<'a> {
     map: &'a ClusterMap,
     answered: BTreeSet<DiskId>,

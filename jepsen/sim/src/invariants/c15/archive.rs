@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
-/// The two-way pair has the lower numbers.
+/// This writer's number. The writers of the two-way mirror use the lower numbers.
 const WRITER: u64 = 4;
 
 pub(super) async fn link(first: &World, second: &World) -> Result<[Side; 2]> {

@@ -21,7 +21,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 /// By key and position.
 pub(crate) type Versions = BTreeMap<(String, Generation), Version>;
 
-/// What both sides must agree on.
+/// The state that both sides must agree on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Version {
     /// `None` in a mirror.

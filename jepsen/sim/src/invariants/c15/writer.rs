@@ -9,7 +9,7 @@ use ashlar_types::{Attribute, AttributeChange, Description, VersionName, WriteCo
 
 const KEYS_MAX: u64 = 4;
 
-/// What one writer did to versions that have ids.
+/// One writer's changes to versions that have ids.
 #[derive(Default)]
 pub(crate) struct Writes {
     written: Vec<VersionName>,

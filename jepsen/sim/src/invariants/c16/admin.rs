@@ -107,7 +107,7 @@ impl Done {
         }
     }
 
-    /// `is_kept` says whether every term after the given one began with a handover.
+    /// `is_kept` is whether every term after the given one began with a handover.
     pub(super) fn problem(
         &self,
         users: &BTreeSet<String>,

@@ -1,4 +1,4 @@
-//! What the runaway key does: most kinds of change that `s3:*` allows, in a random order.
+//! The runaway key's requests: most kinds of change that `s3:*` allows, in a random order.
 
 use super::objects::{KEYS, Writer};
 use super::request::{BUCKET, Request};

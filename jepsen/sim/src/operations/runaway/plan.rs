@@ -40,7 +40,7 @@ pub(super) enum SourceKind {
     Pinned,
 }
 
-/// What follows the restore.
+/// The step after the restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cleanup {
     None,

@@ -86,7 +86,8 @@ impl Setting {
         })
     }
 
-    /// Removes the setting. It suspends versioning, and enables object lock without a default retention.
+    /// Removes the setting. Versioning and object lock cannot be removed, so this suspends the
+    /// former and enables the latter without a default retention.
     pub(super) fn cleared(self) -> Request {
         self.request("PUT").body(match self {
             Self::Acl => return self.request("PUT").header("x-amz-acl", "private"),
@@ -150,7 +151,7 @@ fn cors(number: u64) -> String {
     xml("CORSConfiguration/CORSRule", &format!("{origin}<AllowedMethod>GET</AllowedMethod>"))
 }
 
-/// A day lasts one second.
+/// A lifecycle day lasts one second in this simulation.
 fn lifecycle(prefix: &str, dice: &Dice) -> String {
     let (age, class) = (xml("NoncurrentDays", "1"), xml("StorageClass", "GLACIER"));
     let current = match dice.percent(50) {
