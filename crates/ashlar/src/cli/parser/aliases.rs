@@ -1,19 +1,29 @@
-//! Accepts the usual synonyms of a verb.
+//! Accepts the usual synonyms of a verb, and `--yes` for every removal.
 
-use clap::Command;
+use clap::{Arg, ArgAction, Command};
 
-const SYNONYMS: [&[&str]; 2] = [&["ls", "list"], &["rm", "remove", "delete"]];
+const REMOVE: &[&str] = &["rm", "remove", "delete"];
+const SYNONYMS: [&[&str]; 2] = [&["ls", "list"], REMOVE];
 
 pub(super) fn add(command: Command) -> Command {
     let name = command.get_name();
     let synonyms = SYNONYMS.into_iter().filter(|names| names.contains(&name)).flatten().copied();
     let aliases: Vec<&'static str> = synonyms.filter(|synonym| *synonym != name).collect();
-    command.visible_aliases(aliases)
+    // Scripts need not know which removals ask a question.
+    let lacks_yes =
+        REMOVE.contains(&name) && command.get_arguments().all(|arg| arg.get_long() != Some("yes"));
+    let yes = || Arg::new("yes").long("yes").short('y').action(ArgAction::SetTrue).hide(true);
+    command.visible_aliases(aliases).args(lacks_yes.then(yes))
 }
 
 #[cfg(test)]
 mod tests {
     use crate::cli::parser::parsed;
+
+    #[test]
+    fn a_removal_without_a_question_ignores_yes() {
+        assert_eq!(parsed("user delete alice --yes").unwrap(), parsed("user rm alice").unwrap());
+    }
 
     #[test]
     fn synonyms_select_the_same_command() {

@@ -27,6 +27,12 @@ const GUESSES: [(&[&str], &[Tip]); 10] = [
     (&["feed"], &[("show or enable the change feed of a bucket", "bucket feed BUCKET")]),
 ];
 
+/// A metadata backup does not contain the master key.
+const MASTER_KEY_GUESSES: [(&[&str], &[Tip]); 2] = [
+    (&["backup", "save"], &[("save the master key", "master-key export FILE")]),
+    (&["restore"], &[("restore a lost master key", "master-key import FILE")]),
+];
+
 pub(super) fn add(mut error: clap::Error) -> clap::Error {
     let (ErrorKind::InvalidSubcommand, Some(ContextValue::String(word))) =
         (error.kind(), error.get(ContextKind::InvalidSubcommand))
@@ -34,7 +40,12 @@ pub(super) fn add(mut error: clap::Error) -> clap::Error {
         return error;
     };
     let word = word.to_lowercase();
-    let tips: &[Tip] = match GUESSES.iter().find(|(words, _)| words.contains(&word.as_str())) {
+    let guesses: &[_] = match parent(&error).as_deref() {
+        None | Some("bucket" | "cluster") => &GUESSES,
+        Some("master-key") => &MASTER_KEY_GUESSES,
+        Some(_) => return error,
+    };
+    let tips: &[Tip] = match guesses.iter().find(|(words, _)| words.contains(&word.as_str())) {
         Some(&(_, tips)) => {
             error.remove(ContextKind::SuggestedSubcommand);
             tips
@@ -46,6 +57,13 @@ pub(super) fn add(mut error: clap::Error) -> clap::Error {
     let tips = tips.iter().map(|(purpose, line)| format!("to {purpose}, run `ashlar {line}`"));
     error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips.map(Into::into).collect()));
     error
+}
+
+/// The top-level command under which the unknown word stands, from `Usage: ashlar PARENT ...`.
+fn parent(error: &clap::Error) -> Option<String> {
+    let usage = error.get(ContextKind::Usage)?.to_string();
+    let word = usage.split_whitespace().nth(2)?;
+    word.starts_with(char::is_lowercase).then(|| word.to_owned())
 }
 
 fn suggests_recover(error: &clap::Error) -> bool {
@@ -86,8 +104,21 @@ mod tests {
     }
 
     #[test]
+    fn other_commands_do_not_lead_to_a_metadata_backup() {
+        for (line, advice) in [
+            ("master-key backup", Some("ashlar master-key export")),
+            ("master-key restore", Some("ashlar master-key import")),
+            ("disk restore", None),
+        ] {
+            let error = parsed(line).unwrap_err();
+            assert_eq!(error.matches("run `").count(), usize::from(advice.is_some()), "{error}");
+            assert!(advice.is_none_or(|advice| error.contains(advice)), "{error}");
+        }
+    }
+
+    #[test]
     fn every_tip_is_a_valid_command() {
-        for (_, line) in GUESSES.map(|(_, tips)| tips).concat() {
+        for (_, line) in GUESSES.iter().chain(&MASTER_KEY_GUESSES).flat_map(|(_, tips)| *tips) {
             parsed(line).unwrap();
         }
     }
