@@ -9,7 +9,7 @@ use super::transfer::{Error, Outcome, Route, is_large};
 use super::window::Window;
 use crate::notify::LocalRanges;
 use anyhow::Result;
-use ashlar_host::Monotonic;
+use ashlar_host::{Backoff, Monotonic};
 use ashlar_types::replication::{
     ENTRIES_MAX, Lane, LinkState, QueueEntry, Receipt, ReplicationOp, TransferResult,
 };
@@ -57,7 +57,7 @@ struct Passes {
     /// Of the pass that is running. Entries that fail again are appended after it.
     end: Option<u64>,
     next_at: Monotonic,
-    interval: Duration,
+    interval: Backoff,
 }
 
 impl Stream {
@@ -114,8 +114,16 @@ impl Stream {
     }
 
     async fn read(&self, mut pages: mpsc::Sender<Page>) {
-        let passes = |lane, interval| Passes { lane, end: None, next_at: self.now(), interval };
-        let mut passes = [passes(Lane::Retry, RETRY_MIN), passes(Lane::Recheck, RECHECK_INTERVAL)];
+        let passes = |lane, first, max| Passes {
+            lane,
+            end: None,
+            next_at: self.now(),
+            interval: Backoff::new(first, max),
+        };
+        let mut passes = [
+            passes(Lane::Retry, RETRY_MIN, RETRY_MAX),
+            passes(Lane::Recheck, RECHECK_INTERVAL, RECHECK_INTERVAL),
+        ];
         let mut last_work = self.now();
         while let Some(state) = self.state().await {
             let may_send = self.window.lock().may_send(self.now());
@@ -186,8 +194,8 @@ impl Stream {
     ) -> Result<bool> {
         let (lane, sequences) = (passes.lane, state.lane(passes.lane));
         if sequences.is_empty() {
-            passes.interval = if lane == Lane::Retry { RETRY_MIN } else { passes.interval };
-            (passes.end, passes.next_at) = (None, self.now() + passes.interval);
+            passes.interval.reset();
+            (passes.end, passes.next_at) = (None, self.now() + passes.interval.delay());
         }
         if passes.end.is_none() && self.now() >= passes.next_at {
             // A split may have taken the entries.
@@ -197,10 +205,8 @@ impl Stream {
         }
         let Some(end) = passes.end else { return Ok(false) };
         if !self.read_page(lane, end, pages).await? {
-            if lane == Lane::Retry {
-                passes.interval = (2 * passes.interval).min(RETRY_MAX);
-            }
-            (passes.end, passes.next_at) = (None, self.now() + passes.interval);
+            passes.interval.fail();
+            (passes.end, passes.next_at) = (None, self.now() + passes.interval.delay());
         }
         Ok(true)
     }

@@ -25,8 +25,7 @@ const KEYS_MAX: usize = 64;
 /// This many listed rows cost as much as one object read: a page of 1,000 takes 0.7 to 1.4 ms, a
 /// read 0.03 ms.
 const ROWS_A_READ: usize = 32;
-/// A command costs as much as this many reads: a leader handles 9,000 or 62,000 per second
-/// (`benches/README.md`).
+/// A command costs about as much as this many reads (`benches/README.md`).
 const READS_A_COMMAND: u64 = 7;
 
 /// The thresholds above which a range is split for load.

@@ -1,6 +1,6 @@
 //! Bucket usage, quotas and erasure-coding profiles.
 
-use crate::api::history_usage;
+use crate::api::history;
 use crate::api::services::{Routes, Services, failed};
 use crate::operator::operations::{GET_PROFILE_REPORT, Report, SET_PROFILE_REPORT};
 use crate::operator::views;
@@ -34,7 +34,7 @@ pub(super) fn add(routes: &mut Routes) {
 async fn list(services: Arc<Services>, _: Call, _: Empty) -> Result<Vec<BucketDetails>, ApiError> {
     let buckets = services.client.buckets().await.map_err(failed)?;
     let report = bucket_usage::count(&services.client, buckets.clone()).await.map_err(failed)?;
-    let histories = history_usage::measure(&services, buckets, &report.buckets).await;
+    let histories = history::usage::measure(&services, buckets, &report.buckets).await;
     let mut lines: Vec<_> = views::buckets(&report).into_iter().map(BucketDetails::from).collect();
     for history in histories.map_err(failed)? {
         let name = history.bucket.name.as_str();

@@ -7,6 +7,8 @@ mod log;
 mod purge;
 mod restore;
 mod setting_access;
+pub(super) mod space;
+pub(super) mod usage;
 mod views;
 
 use crate::api::services::{Routes, Services};

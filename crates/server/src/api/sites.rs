@@ -1,5 +1,8 @@
 //! Pairs, promotes and reports on sites.
 
+pub(crate) mod port;
+pub(super) mod problems;
+
 use crate::api::iam::actor::Reply;
 use crate::api::services::{Routes, Services};
 use crate::api::targets;

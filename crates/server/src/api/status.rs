@@ -2,7 +2,6 @@
 //! an outage.
 
 use crate::api::all_nodes::ask_all;
-use crate::api::cluster_usage;
 use crate::api::key_protection;
 use crate::api::metadata_space;
 use crate::api::policy_review::PolicyReview;
@@ -13,7 +12,7 @@ use crate::api::services::{Routes, Services};
 use crate::api::uncounted_losses::{self, QuickAudit};
 use crate::api::usage_totals::Totals;
 use crate::api::voters;
-use crate::api::{disk_health, history_space, site_problems, target_problems, targets};
+use crate::api::{disk_health, history, sites, targets, usage};
 use crate::operator::operations::{CheckStop, STOP_REPORT, StopReport};
 use crate::operator::{Overview, removals, views};
 use ashlar_admin::Call;
@@ -62,8 +61,12 @@ async fn status(
     }
     if status.has_quorum {
         // Not part of `gather`, which also runs periodically for the metrics.
-        let explained =
-            history_space::explain(&services, &mut status.problems, &usage.buckets, &full_accounts);
+        let explained = history::space::explain(
+            &services,
+            &mut status.problems,
+            &usage.buckets,
+            &full_accounts,
+        );
         let (_, notes) = tokio::join!(
             within(&services, CLUSTER_TIMEOUT / 2, explained),
             review.notes(&services)
@@ -132,7 +135,7 @@ pub(super) async fn gather_for(services: &Services, purpose: Purpose) -> Report 
         Box::pin(client.ping_nodes(&map)),
         Box::pin(client.leaders_now()),
         within(services, timeout, assess(services, &map, purpose)),
-        within(services, timeout, cluster_usage::count(services, online)),
+        within(services, timeout, usage::cluster::count(services, online)),
         within(services, timeout, jobs::gather(client)),
         within(services, timeout, removals::progress(client)),
         within(services, timeout, client.replicas_now()),
@@ -179,8 +182,8 @@ pub(super) async fn gather_for(services: &Services, purpose: Purpose) -> Report 
         assessment,
         key_problem: key_protection::problem(&keys),
         target_problems: [
-            site_problems::find(services.sites.summary(), now_ms),
-            target_problems::find(&targets.targets, now_ms),
+            sites::problems::find(services.sites.summary(), now_ms),
+            targets::problems::find(&targets.targets, now_ms),
         ]
         .concat(),
     };
@@ -194,7 +197,7 @@ pub(super) async fn gather_for(services: &Services, purpose: Purpose) -> Report 
         && !targets.targets.is_empty()
         && status.nodes.iter().all(|node| node.online)
     {
-        status.problems.push(target_problems::incomplete());
+        status.problems.push(targets::problems::incomplete());
     }
     let usage = usage.unwrap_or_default();
     let exceeded = within(services, timeout / 2, quotas::exceeded(services, &usage)).await;

@@ -1,5 +1,8 @@
 //! Manages the targets of notifications and replication, and sums up their state from all metadata nodes.
 
+pub(super) mod problems;
+pub(super) mod refused;
+
 use crate::api::all_nodes::ask_metadata_nodes;
 use crate::api::iam::actor::{Reply, actor};
 use crate::api::services::{Routes, Services, failed};

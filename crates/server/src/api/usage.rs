@@ -1,5 +1,8 @@
 //! Reports the usage of accounts.
 
+pub(super) mod cluster;
+pub(crate) mod recorder;
+
 use crate::api::services::{Routes, Services, failed};
 use ashlar_admin::Call;
 use ashlar_api::ApiError;

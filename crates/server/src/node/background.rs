@@ -4,7 +4,7 @@ use super::access;
 use super::metadata_disks::MetadataDisks;
 use super::parts::Parts;
 use crate::api::services::Services;
-use crate::api::stored_bytes::StoredBytes;
+use crate::api::usage::recorder::StoredBytes;
 use crate::config::{Founder, NodeConfig};
 use crate::external_key;
 use crate::identity::Identity;

@@ -5,7 +5,7 @@ use super::outbound;
 use super::parts::Parts;
 use crate::api::replication::share_bandwidth;
 use crate::api::services::Services;
-use crate::api::site_port::SitePort;
+use crate::api::sites::port::SitePort;
 use crate::config::NodeConfig;
 use crate::identity::RootKey;
 use anyhow::Result;

@@ -89,13 +89,13 @@ impl Engine {
         let context = self.context(&current, &self.demand_limiter).await?;
         let (outcome, progress) = Reconciler::new(&context, key, is_write).run(None).await?;
         for finding in &progress.findings {
-            tracing::warn!(target: "ashlar_flow::engine::demand", bucket = %bucket.name, ?key, reason = ?finding.reason, "a key was not migrated exactly");
+            tracing::warn!(bucket = %bucket.name, ?key, reason = ?finding.reason, "a key was not migrated exactly");
         }
         if progress.findings.iter().any(|finding| finding.kind == FindingKind::Altered) {
             let losses = [UNNAMED_KEYS.to_owned()];
             if let Err(cause) = context.engine.origins.record_losses(&context.bucket, &losses).await
             {
-                tracing::warn!(target: "ashlar_flow::engine::demand", bucket = %bucket.name, ?cause, "cannot update the migration report");
+                tracing::warn!(bucket = %bucket.name, ?cause, "cannot update the migration report");
             }
         }
         Ok(outcome)
@@ -105,7 +105,7 @@ impl Engine {
 /// Only the log gets the details, because they may describe the source.
 impl From<EngineError> for Failure {
     fn from(error: EngineError) -> Self {
-        tracing::warn!(target: "ashlar_flow::engine::demand", %error, "cannot settle a key of a migration");
+        tracing::warn!(%error, "cannot settle a key of a migration");
         unavailable(match error {
             EngineError::Source(_) | EngineError::Origin(_) | EngineError::Damaged(_) => {
                 "the bucket is being migrated, and its source cannot be read; see `ashlar migrate status`"

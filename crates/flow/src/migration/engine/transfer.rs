@@ -196,7 +196,7 @@ impl Transfer<'_> {
         let complete = |parts| self.complete(object, upload, layout, previous, parts);
         let abort = || {
             context.commit(guard, ImportAction::AbortUpload(upload), None).inspect_err(|error| {
-                tracing::debug!(target: "ashlar_flow::engine::transfer", %error, "a staged upload is left to the next import of its key");
+                tracing::debug!(%error, "a staged upload is left to the next import of its key");
             })
         };
         multipart::copy(Restart, parts.len(), CONCURRENT_PARTS, copy_part, complete, abort).await

@@ -91,7 +91,7 @@ impl<'a> Dispatcher<'a> {
                 Ok(progress) => return Ok(progress),
                 Err(error) => {
                     let cause = record::cause(&error);
-                    tracing::info!(target: "ashlar_flow::job::batch", %bucket, ?cause, "a migration batch failed on another node; repeating it here");
+                    tracing::info!(%bucket, ?cause, "a migration batch failed on another node; repeating it here");
                 }
             }
         }

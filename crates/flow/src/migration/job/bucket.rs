@@ -158,7 +158,7 @@ impl<'a> BucketTask<'a> {
         if let Some(cause) = &cause {
             metrics::counter!("ashlar_migration_errors_total").increment(1);
             if self.saved.error.as_ref() != Some(cause) {
-                tracing::warn!(target: "ashlar_flow::job::bucket", bucket = self.name, ?cause, "migration of a bucket is paused");
+                tracing::warn!(bucket = self.name, ?cause, "migration of a bucket is paused");
             }
             (self.state, self.has_fresh_settings) = (self.saved.clone(), false);
         }

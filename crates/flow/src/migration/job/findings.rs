@@ -40,7 +40,7 @@ impl Findings {
 }
 
 pub(super) fn log(Finding { bucket, subject, reason, blocking, .. }: Finding) {
-    tracing::warn!(target: "ashlar_flow::job::findings", bucket, ?subject, ?reason, blocking, "migration finding");
+    tracing::warn!(bucket, ?subject, ?reason, blocking, "migration finding");
 }
 
 #[cfg(test)]

@@ -177,7 +177,7 @@ impl MigrationWorker {
         let cause = error.map(record::cause);
         if let Some(cause) = &cause {
             metrics::counter!("ashlar_migration_errors_total").increment(1);
-            tracing::warn!(target: "ashlar_flow::job::worker", ?cause, "migration is paused");
+            tracing::warn!(?cause, "migration is paused");
         }
         self.change(job, |job, _| {
             job.error.clone_from(&cause);

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 const CONCURRENT_BUCKETS: usize = 16;
 
-pub(super) fn add_route(routes: &mut Routes) {
+pub(in crate::api) fn add_route(routes: &mut Routes) {
     routes.add(&RANGE_USAGE, |services, _, known| async move {
         Ok::<_, ApiError>(report(&services, known).await)
     });
@@ -29,7 +29,7 @@ async fn report(services: &Services, known: UsageCursor) -> UsageChanges {
 }
 
 /// Counts all buckets. Those with keys in a range that none of `nodes` reports are queried directly.
-pub(super) async fn count(
+pub(in crate::api) async fn count(
     services: &Services,
     mut nodes: Vec<Node>,
 ) -> Result<Arc<Totals>, Failure> {

@@ -10,14 +10,14 @@ use futures::{StreamExt as _, TryStreamExt as _};
 const CONCURRENT_BUCKETS: usize = 16;
 
 /// What only the history of a bucket keeps.
-pub(super) struct HistoryUsage {
-    pub(super) bucket: Bucket,
-    pub(super) versions: u64,
-    pub(super) bytes: u64,
+pub(in crate::api) struct HistoryUsage {
+    pub(in crate::api) bucket: Bucket,
+    pub(in crate::api) versions: u64,
+    pub(in crate::api) bytes: u64,
 }
 
 /// The histories that are not empty, in the order of `buckets`. `counted` is sorted by name.
-pub(super) async fn measure(
+pub(in crate::api) async fn measure(
     services: &Services,
     buckets: Vec<Bucket>,
     counted: &[BucketUsage],

@@ -1,7 +1,7 @@
 //! Tells when histories hold the space that the disks, the metadata or a quota lack. It makes no query unless one of
 //! them is nearly full (G1).
 
-use crate::api::history_usage::{self, HistoryUsage};
+use super::usage::{self, HistoryUsage};
 use crate::api::metadata_space::ENLARGE;
 use crate::api::problems::ADD_SPACE;
 use crate::api::quotas::{FullAccount, is_nearly_reached};
@@ -21,7 +21,7 @@ const BUCKETS_NAMED_MAX: usize = 5;
 const NOTES_MAX: usize = 10;
 
 /// Extends the problems about disk and metadata space, and adds notes about quotas. `counted` is sorted by name.
-pub(super) async fn explain(
+pub(in crate::api) async fn explain(
     services: &Services,
     problems: &mut Vec<Problem>,
     counted: &[BucketUsage],
@@ -41,7 +41,7 @@ pub(super) async fn explain(
             || full.contains_key(bucket.name.as_str())
             || ids.contains(account_of_owner(&bucket.owner))
     });
-    let mut histories = history_usage::measure(services, buckets, counted).await?;
+    let mut histories = usage::measure(services, buckets, counted).await?;
     histories.sort_by_key(|history| Reverse(history.bytes));
     let used = counted.iter().map(|bucket| bucket.held.used()).sum();
     if let Some(at) = metadata {

@@ -8,7 +8,7 @@ const TOLERATED_MS: u64 = 30_000;
 const DISCARDED_SHOWN_MS: u64 = 24 * 3_600_000;
 
 /// A tenant can cause a conflict, so that gives only a note.
-pub(super) fn find(site: Option<Summary>, now_ms: u64) -> Vec<Problem> {
+pub(in crate::api) fn find(site: Option<Summary>, now_ms: u64) -> Vec<Problem> {
     let (site, age) = (site.unwrap_or_default(), |time_ms| now_ms.saturating_sub(time_ms));
     let failure = site.failure.filter(|(since_ms, _)| age(*since_ms) >= TOLERATED_MS);
     let conflict = site.conflicts.iter().find(|conflict| age(conflict.since_ms) >= TOLERATED_MS);

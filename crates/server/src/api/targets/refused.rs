@@ -12,7 +12,7 @@ use ashlar_types::notification::Target;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub(super) fn add(routes: &mut Routes) {
+pub(in crate::api) fn add(routes: &mut Routes) {
     for action in [RefusedAction::List, RefusedAction::Retry, RefusedAction::Drop] {
         let [of_cluster, of_node] = operations(action);
         routes.add(&of_cluster, move |services, call, selection| {

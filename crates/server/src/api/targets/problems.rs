@@ -15,7 +15,7 @@ const STORE_REMEDY: &str =
     "find its buckets with `ashlar target ls --all`, then see `ashlar replication status BUCKET`";
 
 /// A tenant's own target gives only a note, so that no tenant can degrade the cluster's health.
-pub(super) fn find(targets: &[TargetInfo], now_ms: u64) -> Vec<Problem> {
+pub(in crate::api) fn find(targets: &[TargetInfo], now_ms: u64) -> Vec<Problem> {
     let mut problems = Vec::new();
     for target in targets {
         let severity = if target.is_operator_target { Health::Degraded } else { Health::Healthy };
@@ -39,7 +39,7 @@ pub(super) fn find(targets: &[TargetInfo], now_ms: u64) -> Vec<Problem> {
 }
 
 /// For a report that lacks some backlogs although every node is online.
-pub(super) fn incomplete() -> Problem {
+pub(in crate::api) fn incomplete() -> Problem {
     Problem {
         severity: Health::Healthy,
         summary: "not all backlogs could be counted in time, so targets may be further behind"

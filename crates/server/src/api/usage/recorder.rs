@@ -1,6 +1,6 @@
 //! Records the bytes that each account stores, for its daily usage.
 
-use crate::api::cluster_usage;
+use super::cluster;
 use crate::api::services::Services;
 use ashlar_control::worker::runner::{Next, Schedule, Scope, Step, Worker};
 use ashlar_host::Monotonic;
@@ -29,7 +29,7 @@ impl Worker for StoredBytes {
             let Services { host, client, .. } = &*self.0;
             let day = host.clock.wall_ms() / DAY_MS;
             let nodes: Vec<_> = client.map().nodes.values().cloned().collect();
-            let totals = Box::pin(cluster_usage::count(&self.0, nodes)).await?;
+            let totals = Box::pin(cluster::count(&self.0, nodes)).await?;
             let accounts = Vec::from_iter(&totals.accounts);
             for page in accounts.chunks(USAGE_PAGE_ROWS) {
                 let mut rows = UsageRows::new();
