@@ -37,7 +37,7 @@ pub trait Cluster: Sync {
     fn root(&self, op: RootOp) -> impl Future<Output = Result<(), Failure>> + Send;
 }
 
-/// The real [`Cluster`], as reached from this node.
+/// The real cluster, as reached from this node.
 pub struct OfNode<'a> {
     /// The cluster client.
     pub client: &'a Client,
