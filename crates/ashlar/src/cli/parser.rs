@@ -77,7 +77,8 @@ mod tests {
     fn connection_options_have_their_own_heading() {
         for line in ["status --help", "bucket snapshot ls -h"] {
             let help = parsed(line).unwrap_err();
-            let (own, connection) = help.split_once("Connection options:").unwrap();
+            let (options, _) = help.split_once("Examples:").unwrap();
+            let (own, connection) = options.split_once("Connection options:").unwrap();
             assert!(own.contains("--json") && !own.contains("--endpoint"), "{help}");
             assert!(connection.contains("--endpoint") && !connection.contains("--json"), "{help}");
         }
