@@ -2,7 +2,7 @@
 
 use crate::cli::holds::{self, ReleaseArgs};
 use crate::cli::output::format::{as_json, bytes, table};
-use crate::cli::path::expanded_path;
+use crate::cli::path::{expanded_path, local_path};
 use crate::cli::target::{AskArgs, member, member_place};
 use crate::ownership;
 use anyhow::{Context, Result, ensure};
@@ -34,7 +34,7 @@ pub(crate) enum BackupVerb {
         /// A new or empty directory, or `-` to write a tar archive to standard output.
         ///
         /// The archive needs temporary space in the directory of the --member node.
-        #[arg(value_parser = expanded_path())]
+        #[arg(value_parser = local_path("to store a backup in S3, run `ashlar backup save - | aws s3 cp - URL`"))]
         dir: PathBuf,
         /// Retain deleted and overwritten data, so that every object in the backup stays restorable.
         ///
@@ -85,7 +85,8 @@ pub(crate) enum BackupVerb {
     /// Release holds, so that data retained for backups or recoveries can be deleted.
     ///
     /// Without arguments, this releases the holds of --keep-deleted and of all recoveries and restores. It cannot be
-    /// undone: after a restore, first check with `ashlar cluster audit` that nothing you need is lost.
+    /// undone: after a restore, first check with `ashlar cluster audit` that nothing you need is lost. It asks for
+    /// confirmation only if both kinds of hold exist.
     Release(ReleaseArgs),
 }
 
@@ -171,9 +172,11 @@ pub(crate) async fn run(host: &Host, ask: &AskArgs, verb: BackupVerb) -> Result<
             print!("{}", shown(&saved, &dir, ask.json)?);
         }
         BackupVerb::Verify { dir } => {
+            check_directory(host, &dir)?;
             print!("{}", shown(&backup::verify(host, &dir).await?, &dir, ask.json)?);
         }
         BackupVerb::Restore { dir, map } => {
+            check_directory(host, &dir)?;
             let node = [NodeConfig::at(host, place(ask)?)?];
             let restoring = Box::pin(backup::restore(host, &dir, place(ask)?, map.as_deref()));
             let restored = ownership::preserved(host, &node, restoring).await?;
@@ -191,6 +194,13 @@ pub(crate) async fn run(host: &Host, ask: &AskArgs, verb: BackupVerb) -> Result<
         BackupVerb::Release(args) => holds::release(&member(host, ask)?, args, ask.json).await?,
     }
     Ok(())
+}
+
+fn check_directory(host: &Host, dir: &Path) -> Result<()> {
+    ensure!(host.disk.exists(dir), "{} does not exist", dir.display());
+    host.disk.list(dir).map(drop).with_context(|| {
+        format!("cannot read {} as a directory; extract a tar archive first", dir.display())
+    })
 }
 
 /// Writes only the archive to standard output.

@@ -17,7 +17,7 @@ fn bucket(text: &str) -> Result<String, String> {
     match split(&path(text)?) {
         (bucket, None) => Ok(bucket.to_owned()),
         (bucket, Some(key)) => Err(format!(
-            "expected only a bucket, such as {SCHEME}{bucket}, without the key or prefix {key:?}"
+            "expected only a bucket, such as {SCHEME}{bucket}, without the key or prefix {key:?}; if the command takes one, use its --key or --prefix"
         )),
     }
 }

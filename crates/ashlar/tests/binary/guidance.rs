@@ -44,6 +44,20 @@ fn both_spellings_handle_the_same_backup() {
 }
 
 #[test]
+fn a_backup_that_is_no_directory_gets_advice() {
+    let machine = Machine::new();
+    fs::write(machine.path("saved.tar"), "archive").unwrap();
+    for (verb, path, advice) in [
+        ("verify", "saved.tar", "extract a tar archive"),
+        ("verify", "absent", "does not exist"),
+        ("save", "s3://bucket/saved", "backup save - |"),
+    ] {
+        let error = fails(&mut machine.command(&["backup", verb, path]));
+        assert!(error.contains(advice), "{error}");
+    }
+}
+
+#[test]
 fn a_prefix_is_given_either_in_the_path_or_separately() {
     let machine = Machine::new();
     let _node = machine.start(&["d"]);

@@ -1,4 +1,4 @@
-//! Accepts the usual synonyms of a verb, and `--yes` for every removal.
+//! Accepts the usual synonyms of a verb, and `--yes` for every removal and restore.
 
 use clap::{Arg, ArgAction, Command};
 
@@ -9,9 +9,9 @@ pub(super) fn add(command: Command) -> Command {
     let name = command.get_name();
     let synonyms = SYNONYMS.into_iter().filter(|names| names.contains(&name)).flatten().copied();
     let aliases: Vec<&'static str> = synonyms.filter(|synonym| *synonym != name).collect();
-    // Scripts need not know which removals ask a question.
-    let lacks_yes =
-        REMOVE.contains(&name) && command.get_arguments().all(|arg| arg.get_long() != Some("yes"));
+    // Scripts need not know which of these commands ask a question.
+    let lacks_yes = (REMOVE.contains(&name) || name == "restore")
+        && command.get_arguments().all(|arg| arg.get_long() != Some("yes"));
     let yes = || Arg::new("yes").long("yes").short('y').action(ArgAction::SetTrue).hide(true);
     command.visible_aliases(aliases).args(lacks_yes.then(yes))
 }

@@ -5,14 +5,18 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 /// A purpose, and the command for it.
 type Tip = (&'static str, &'static str);
 
-const RESTORE: Tip =
-    ("return a bucket or some objects to an earlier state", "bucket restore BUCKET --at TIME");
-const RESTORE_METADATA: Tip = ("restore lost cluster metadata from a backup", "backup restore DIR");
-const HISTORY: Tip = ("keep overwritten and deleted objects", "bucket history BUCKET --keep 7d");
-const LOG: Tip = ("see what changed in a bucket", "bucket log BUCKET");
-const SNAPSHOT: Tip = ("take a snapshot of a bucket", "bucket snapshot create BUCKET NAME");
-const BACKUP: Tip = ("back up the cluster's metadata", "backup save DIR");
-const DIFF: Tip = ("compare two states of a bucket", "bucket snapshot diff BUCKET FROM");
+const RESTORE: Tip = (
+    "return a bucket or some objects to an earlier state",
+    "ashlar bucket restore BUCKET --at TIME",
+);
+const RESTORE_METADATA: Tip =
+    ("restore lost cluster metadata from a backup", "ashlar backup restore DIR");
+const HISTORY: Tip =
+    ("keep overwritten and deleted objects", "ashlar bucket history BUCKET --keep 7d");
+const LOG: Tip = ("see what changed in a bucket", "ashlar bucket log BUCKET");
+const SNAPSHOT: Tip = ("take a snapshot of a bucket", "ashlar bucket snapshot create BUCKET NAME");
+const BACKUP: Tip = ("back up the cluster's metadata", "ashlar backup save DIR");
+const DIFF: Tip = ("compare two states of a bucket", "ashlar bucket snapshot diff BUCKET FROM");
 
 const GUESSES: [(&[&str], &[Tip]); 10] = [
     (&["restore"], &[RESTORE, RESTORE_METADATA]),
@@ -21,16 +25,31 @@ const GUESSES: [(&[&str], &[Tip]); 10] = [
     (&["snapshot", "snapshots", "snap", "backup", "backups"], &[SNAPSHOT, BACKUP]),
     (&["log", "changes"], &[LOG]),
     (&["diff"], &[DIFF]),
-    (&["purge"], &[("erase the history of a key", "bucket history BUCKET --purge KEY")]),
-    (&["quota"], &[("limit the size of a bucket", "bucket quota BUCKET SIZE")]),
-    (&["profile"], &[("show or change the erasure coding of a bucket", "bucket profile BUCKET")]),
-    (&["feed"], &[("show or enable the change feed of a bucket", "bucket feed BUCKET")]),
+    (&["purge"], &[("erase the history of a key", "ashlar bucket history BUCKET --purge KEY")]),
+    (&["quota"], &[("limit the size of a bucket", "ashlar bucket quota BUCKET SIZE")]),
+    (
+        &["profile"],
+        &[("show or change the erasure coding of a bucket", "ashlar bucket profile BUCKET")],
+    ),
+    (&["feed"], &[("show or enable the change feed of a bucket", "ashlar bucket feed BUCKET")]),
 ];
 
-/// A metadata backup does not contain the master key.
-const MASTER_KEY_GUESSES: [(&[&str], &[Tip]); 2] = [
-    (&["backup", "save"], &[("save the master key", "master-key export FILE")]),
-    (&["restore"], &[("restore a lost master key", "master-key import FILE")]),
+/// Guesses that apply under one command only, and take precedence. The empty parent is `ashlar` itself.
+const LOCAL_GUESSES: [(&str, &[&str], &[Tip]); 9] = [
+    ("", &["ls", "list"], &[("list the buckets", "ashlar bucket ls")]),
+    ("backup", &["create"], &[BACKUP]),
+    ("backup", &["ls", "list"], &[("see the holds of backups", "ashlar status")]),
+    ("bucket", &["create", "mb"], &[("create a bucket", "aws s3 mb s3://BUCKET")]),
+    ("bucket", &["rm", "remove", "delete", "rb"], &[("delete a bucket", "aws s3 rb s3://BUCKET")]),
+    ("cluster", &["status"], &[("see the state of the cluster", "ashlar status")]),
+    // A metadata backup does not contain the master key.
+    (
+        "master-key",
+        &["backup", "save"],
+        &[("save the master key", "ashlar master-key export FILE")],
+    ),
+    ("master-key", &["restore"], &[("restore a lost master key", "ashlar master-key import FILE")]),
+    ("node", &["add"], &[("see how a node joins", "ashlar node join --help")]),
 ];
 
 pub(super) fn add(mut error: clap::Error) -> clap::Error {
@@ -40,13 +59,8 @@ pub(super) fn add(mut error: clap::Error) -> clap::Error {
         return error;
     };
     let word = word.to_lowercase();
-    let guesses: &[_] = match parent(&error).as_deref() {
-        None | Some("bucket" | "cluster") => &GUESSES,
-        Some("master-key") => &MASTER_KEY_GUESSES,
-        Some(_) => return error,
-    };
-    let tips: &[Tip] = match guesses.iter().find(|(words, _)| words.contains(&word.as_str())) {
-        Some(&(_, tips)) => {
+    let tips: &[Tip] = match guess(&parent(&error).unwrap_or_default(), &word) {
+        Some(tips) => {
             error.remove(ContextKind::SuggestedSubcommand);
             tips
         }
@@ -54,9 +68,16 @@ pub(super) fn add(mut error: clap::Error) -> clap::Error {
         None if suggests_recover(&error) => &[RESTORE, RESTORE_METADATA],
         None => return error,
     };
-    let tips = tips.iter().map(|(purpose, line)| format!("to {purpose}, run `ashlar {line}`"));
+    let tips = tips.iter().map(|(purpose, line)| format!("to {purpose}, run `{line}`"));
     error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips.map(Into::into).collect()));
     error
+}
+
+fn guess(parent: &str, word: &str) -> Option<&'static [Tip]> {
+    let local = LOCAL_GUESSES.into_iter().filter(|guess| guess.0 == parent);
+    let general = GUESSES.into_iter().filter(|_| ["", "bucket", "cluster"].contains(&parent));
+    let mut guesses = local.map(|(_, words, tips)| (words, tips)).chain(general);
+    guesses.find(|(words, _)| words.contains(&word)).map(|(_, tips)| tips)
 }
 
 /// The top-level command under which the unknown word stands, from `Usage: ashlar PARENT ...`.
@@ -104,22 +125,29 @@ mod tests {
     }
 
     #[test]
-    fn other_commands_do_not_lead_to_a_metadata_backup() {
+    fn a_guess_depends_on_its_parent() {
         for (line, advice) in [
             ("master-key backup", Some("ashlar master-key export")),
             ("master-key restore", Some("ashlar master-key import")),
+            ("bucket create photos", Some("aws s3 mb")),
+            ("backup create dir", Some("ashlar backup save")),
             ("disk restore", None),
         ] {
             let error = parsed(line).unwrap_err();
             assert_eq!(error.matches("run `").count(), usize::from(advice.is_some()), "{error}");
             assert!(advice.is_none_or(|advice| error.contains(advice)), "{error}");
+            assert!(!error.contains("similar"), "{error}");
         }
     }
 
     #[test]
     fn every_tip_is_a_valid_command() {
-        for (_, line) in GUESSES.iter().chain(&MASTER_KEY_GUESSES).flat_map(|(_, tips)| *tips) {
-            parsed(line).unwrap();
+        let tips =
+            [GUESSES.map(|guess| guess.1).concat(), LOCAL_GUESSES.map(|guess| guess.2).concat()];
+        for (_, line) in tips.concat().into_iter().filter(|(_, line)| !line.starts_with("aws ")) {
+            if let Err(error) = crate::cli::parser::parse(line.split(' ')) {
+                assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{line}");
+            }
         }
     }
 }

@@ -18,6 +18,9 @@ pub(super) fn lines(config: &NodeConfig) -> Vec<String> {
             region => format!(" --region {region}"),
         };
         lines.push(format!("Client:  aws --endpoint-url {}{region} s3 ls", url(&config.s3.listen)));
+        lines.push(
+            "Keys:    `ashlar key create --help` shows how to create an access key".to_owned(),
+        );
     }
     lines
 }
@@ -47,7 +50,8 @@ mod tests {
             banner(settings),
             [
                 "Console: https://[::1]:1/console/",
-                "Client:  aws --endpoint-url https://127.0.0.1:2 --region eu s3 ls"
+                "Client:  aws --endpoint-url https://127.0.0.1:2 --region eu s3 ls",
+                "Keys:    `ashlar key create --help` shows how to create an access key"
             ]
         );
     }
