@@ -52,8 +52,9 @@ fn a_backup_that_is_no_directory_gets_advice() {
         ("verify", "absent", "does not exist"),
         ("save", "s3://bucket/saved", "backup save - |"),
     ] {
-        let error = fails(&mut machine.command(&["backup", verb, path]));
-        assert!(error.contains(advice), "{error}");
+        let output = machine.command(&["backup", verb, path]).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(!output.status.success() && error.contains(advice), "{error}");
     }
 }
 
