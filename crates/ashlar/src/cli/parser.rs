@@ -56,9 +56,24 @@ mod tests {
     use clap::ValueEnum;
     use clap_complete::Shell;
 
+    /// clap checks this only with debug assertions, which the test profile leaves out.
     #[test]
-    fn the_command_tree_is_consistent() {
-        command().debug_assert();
+    fn no_spelling_has_two_meanings() {
+        for (path, mut command) in all_commands() {
+            command.build();
+            let mut spellings = Vec::new();
+            for verb in command.get_subcommands() {
+                spellings
+                    .extend(verb.get_all_aliases().chain([verb.get_name()]).map(str::to_owned));
+            }
+            for arg in command.get_arguments() {
+                let longs = arg.get_all_aliases().into_iter().flatten().chain(arg.get_long());
+                spellings.extend(longs.map(|long| format!("--{long}")));
+                spellings.extend(arg.get_short().map(|short| format!("-{short}")));
+            }
+            spellings.sort();
+            assert_eq!(spellings.windows(2).find(|pair| pair[0] == pair[1]), None, "{path}");
+        }
     }
 
     #[test]
