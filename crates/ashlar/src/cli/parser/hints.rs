@@ -35,13 +35,14 @@ const GUESSES: [(&[&str], &[Tip]); 10] = [
 ];
 
 /// Guesses that apply under one command only, and take precedence. The empty parent is `ashlar` itself.
-const LOCAL_GUESSES: [(&str, &[&str], &[Tip]); 9] = [
+const LOCAL_GUESSES: [(&str, &[&str], &[Tip]); 10] = [
     ("", &["ls", "list"], &[("list the buckets", "ashlar bucket ls")]),
     ("backup", &["create"], &[BACKUP]),
     ("backup", &["ls", "list"], &[("see the holds of backups", "ashlar status")]),
     ("bucket", &["create", "mb"], &[("create a bucket", "aws s3 mb s3://BUCKET")]),
     ("bucket", &["rm", "remove", "delete", "rb"], &[("delete a bucket", "aws s3 rb s3://BUCKET")]),
     ("cluster", &["status"], &[("see the state of the cluster", "ashlar status")]),
+    ("disk", &["restore"], &[("see how a failed disk is rebuilt", "ashlar disk replace --help")]),
     // A metadata backup does not contain the master key.
     (
         "master-key",
@@ -131,7 +132,8 @@ mod tests {
             ("master-key restore", Some("ashlar master-key import")),
             ("bucket create photos", Some("aws s3 mb")),
             ("backup create dir", Some("ashlar backup save")),
-            ("disk restore", None),
+            ("disk restore", Some("ashlar disk replace")),
+            ("key backup", None),
         ] {
             let error = parsed(line).unwrap_err();
             assert_eq!(error.matches("run `").count(), usize::from(advice.is_some()), "{error}");
