@@ -17,7 +17,7 @@ fn commands_wait_for_a_busy_node() {
     let mut server = machine.server(&["d"]);
     server.envs([("ASHLAR_ROOT_ACCESS_KEY", "admin"), ("ASHLAR_ROOT_SECRET_KEY", "hunter2222")]);
     let node = Process::spawn(&mut server).ready();
-    node.signal(Signal::STOP);
+    node.suspend();
     let endpoint = format!("--endpoint=http://{}", machine.admin);
     let commands: [&[&str]; 4] = [
         &["node", "ls"],

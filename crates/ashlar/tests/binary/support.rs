@@ -1,6 +1,6 @@
 //! Runs `ashlar` processes in temporary directories.
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -133,6 +133,14 @@ impl Process {
             condition(self)
         });
         assert!(holds, "timed out:\n{}", self.stderr());
+    }
+
+    /// Returns once all threads have stopped. While the thread that gets the signal waits for a disk, the others run on.
+    pub(crate) fn suspend(&self) {
+        self.signal(Signal::STOP);
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        let status = waitid(WaitId::Pid(Pid::from_child(&self.child)), options).unwrap();
+        assert!(status.is_some_and(|status| status.stopped()), "{}", self.stderr());
     }
 
     pub(crate) fn signal(&self, signal: Signal) {

@@ -256,6 +256,8 @@ async fn r5_a_snapshot_of_before_the_split_writes_nothing_over_what_was_a_part()
         number += 1;
     }
     let follower = cluster.follower().await;
+    // The leader's snapshot can be ahead of a follower, and can include the last write.
+    cluster.converge().await;
     let before = cluster.status(follower, RANGE).applied;
     cluster.split("m").await;
     cluster
@@ -272,7 +274,7 @@ async fn r5_a_snapshot_of_before_the_split_writes_nothing_over_what_was_a_part()
     cluster.execute_at(RANGE, LATER, put("a-3", 1000)).await;
     let is_of_before = |cluster: &Cluster| {
         let leader = cluster.leader(RANGE).expect("it leads");
-        cluster.status(leader, RANGE).snapshot < before
+        cluster.status(leader, RANGE).snapshot <= before
     };
     assert!(is_of_before(&cluster), "what the leader would send is of before the split");
     cluster.wait("it is found out", |cluster| cluster.nodes[&follower].meta.distrusted() > 0).await;
