@@ -27,6 +27,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use tokio::sync::oneshot;
 
 /// The number of small segments kept for reuse. Further ones are removed.
 const RECYCLED_MAX: usize = 4;
@@ -51,6 +52,8 @@ pub(crate) struct Reclaimer {
     awaits_readers: bool,
     /// That space includes a whole segment.
     is_segment_read: bool,
+    /// Owns the task that wakes the committer when the helper's queue is no longer full.
+    retry: Option<oneshot::Receiver<()>>,
 }
 
 impl Reclaimer {
@@ -145,19 +148,27 @@ impl Reclaimer {
         if self.is_running || !core.is_writable() {
             return;
         }
+        let Ok(slot) = core.chores.try_reserve() else { return self.retry_later(core) };
         let gone = self.take_dead_segments(core);
         let punches = self.take_ready_punches(core, &gone);
         if gone.is_empty() && punches.is_empty() {
             return;
         }
-        let (order, core) = (Order { gone, punches }, core.clone());
-        let helper = core.clone();
-        let chore = Chore::Other(Box::new(move || {
+        let (order, helper) = (Order { gone, punches }, core.clone());
+        slot.send(Chore::Other(Box::new(move || {
             helper.carry_out(order);
             helper.after_reclaim();
+        })));
+        self.is_running = true;
+    }
+
+    fn retry_later(&mut self, core: &Arc<Core>) {
+        let waiting = core.clone();
+        self.retry = Some(core.spawn_owned("store reclaim retry", async move {
+            if waiting.chores.reserve().await.map(drop).is_ok() {
+                waiting.wake();
+            }
         }));
-        // If the helper does not accept the order, the next open finds this garbage again.
-        self.is_running = core.chores.try_send(chore).is_ok();
     }
 
     fn take_dead_segments(&mut self, core: &Core) -> Vec<Arc<Segment>> {

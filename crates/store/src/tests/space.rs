@@ -235,6 +235,22 @@ async fn nobody_waits_for_a_prefill_that_has_not_begun() {
 }
 
 #[tokio::test]
+async fn a_shard_deleted_while_the_helper_queue_is_full_frees_its_space() {
+    let disk = new_disk();
+    let store = open(&disk).await;
+    for counter in 0..2 {
+        put(&store, counter, LARGE).await.unwrap();
+    }
+    let chores = &store.core.chores;
+    let full = chores.reserve_many(chores.max_capacity()).await.unwrap();
+    delete(&store, [0]).await;
+    let span = large_span(LARGE as u64);
+    until(&store, "the space waits for the helper", |space| space.waiting_bytes == span).await;
+    drop(full);
+    until(&store, "the space is freed", |space| space.reclaimed_bytes == span).await;
+}
+
+#[tokio::test]
 async fn who_still_waits_for_room_when_a_disk_closes_gets_none() {
     let disk = new_disk();
     let store = open(&disk).await;
