@@ -277,6 +277,10 @@ async fn heal(
         drop(of_others(source, column, block(from)).await?);
     }
     let mut writer = store.begin(meta).await?;
+    // The commit notices only a deletion after `begin`.
+    if store.lookup(meta.key).await?.is_none() {
+        return Ok(());
+    }
     let mut from = 0;
     while from < meta.length {
         let span = block(from);

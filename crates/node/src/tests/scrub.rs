@@ -5,6 +5,7 @@ use crate::ColumnSource;
 use crate::copy::MoveSource;
 use ashlar_client::{Column, Failure};
 use ashlar_host::{Fault, Host, Operation, Trouble};
+use ashlar_store::ShardKey;
 use ashlar_types::{ExtentId, Pause, Pauses, Profile, Slot, WorkKind};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -102,6 +103,32 @@ async fn l1_what_nobody_can_heal_is_not_written_again_with_each_step() {
     assert_eq!(taken(), before, "room was taken for it once more");
     fleet.nodes[0].scrub_once(&others(0)).await;
     assert!(fleet.has(fleet.disks[0], 1, SLOT).await, "it is tried all the same");
+    fleet.stop().await;
+}
+
+/// The other nodes, with the damaged shard deleted while they are read.
+struct Deleting(Arc<Fleet>);
+
+#[async_trait]
+impl ColumnSource for Deleting {
+    async fn column(&self, column: Column, span: Range<u64>) -> Result<Bytes, Failure> {
+        let key = ShardKey { extent: column.extent, slot: column.slot };
+        self.0.store(self.0.disks[0]).delete(key).await.unwrap();
+        Ok(MoveSource::column(&*self.0, column, span).await?)
+    }
+}
+
+#[tokio::test]
+async fn a_repair_does_not_recreate_a_shard_that_is_deleted_before_it_writes() {
+    let fleet = Arc::new(Fleet::start(Profile::RS_2_1, 3).await);
+    fleet.put_extent(1, 600_000).await;
+    fleet.rot(0, 1, SLOT, 500_000).await;
+    let store = fleet.store(fleet.disks[0]);
+    // After a failure, the next repair reads from the others before it writes.
+    let failing = Others { fleet: fleet.clone(), lost_up_to: extent(1) };
+    fleet.nodes[0].heal_disk(&store, &failing).await;
+    fleet.nodes[0].heal_disk(&store, &Deleting(fleet.clone())).await;
+    assert_eq!(store.usage().shards, 0);
     fleet.stop().await;
 }
 
