@@ -69,9 +69,11 @@ impl Inner {
             {}
         };
         if self.host.clock.timeout(TRANSFER_RETRY, handed).await.is_err() {
+            tracing::info!(%range, %to, "the chosen replica did not take over; trying the others");
             self.hand_over(&group).await;
+        } else {
+            tracing::info!(%range, %to, "leadership transferred to balance the load");
         }
-        tracing::info!(%range, %to, "leadership transferred to balance the load");
         Ok(())
     }
 
