@@ -36,7 +36,9 @@ pub(crate) fn build() -> Result<()> {
 
 fn cargo_test(bug: &Tested) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(["test", "--features", "ashlar-types/seeded-bugs"]).args(bug.target.split(' '));
+    // With `-p`, each package would build its dependencies again, with other features.
+    command.args(["test", "--workspace", "--features", "ashlar-types/seeded-bugs"]);
+    command.args(bug.target.split(' '));
     command
 }
 
