@@ -82,6 +82,30 @@ async fn a_filling_disk_lowers_the_inline_limit_and_a_lower_limit_frees_the_spac
 }
 
 #[tokio::test(start_paused = true)]
+async fn inline_content_that_arrives_after_a_move_does_not_wait_for_the_next_cycle() {
+    let mut cluster = Cluster::start(1, None).await;
+    let (bucket, client) = (cluster.create_bucket("bucket").await, cluster.client().clone());
+    client.await_versions(SCALE_VERSIONS).await.unwrap();
+    let mut writer = client.writer(bucket, Some(8000)).await.unwrap();
+    writer.write(vec![7; 8000].into()).await.unwrap();
+    let (inline, _) = writer.finish().await.unwrap();
+    assert!(inline.extents.is_empty());
+    let machine = &mut cluster.machines[0];
+    machine.stop().await;
+    machine.config.meta.inline_up_to_bytes = 512;
+    machine.boot().await;
+
+    let at = KeyPoint::new(bucket, "key");
+    for round in 0..3 {
+        put(&client, &at, inline.clone(), None).await.unwrap();
+        sleep_ms(60_000).await;
+        let page = client.inventory(&at, None, 1).await.unwrap();
+        let InventoryEntry::Plain { content, .. } = &page.entries[0] else { panic!("{page:?}") };
+        assert_eq!(content.extents.len(), 1, "round {round}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn inline_content_stays_while_a_follower_lacks_the_space_for_moves() {
     const RANGE: RangeId = RangeId(1);
     let mut cluster =
