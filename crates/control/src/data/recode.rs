@@ -68,17 +68,6 @@ struct Inputs {
     is_paused: bool,
 }
 
-/// The buckets of a range that may have work.
-#[derive(Default)]
-struct Candidates {
-    buckets: Vec<BucketId>,
-    /// An earlier scan has seen some of the work.
-    is_confirmed: bool,
-    /// Content above the inline limit has arrived since the last scan, from a gateway that had a higher limit. It cannot
-    /// wait for the next cycle, because the metadata disk may be refusing writes.
-    has_new_inline: bool,
-}
-
 #[derive(Default)]
 struct Rest {
     until: Monotonic,
@@ -132,16 +121,16 @@ impl RangeWorker for Recoder {
     }
 
     async fn survey(&self, range: LedRange<'_>) -> Result<Self::Backlog> {
-        let candidates = self.candidates(range).await?;
+        let (candidates, is_confirmed) = self.candidates(range).await?;
         let (mut job, mut buckets) = (no_work(), Vec::new());
-        if candidates.buckets.is_empty() {
+        if candidates.is_empty() {
             self.end_rest(range);
             return Ok(Some((job, buckets)));
         }
-        if !candidates.has_new_inline && self.is_resting(range, candidates.is_confirmed) {
+        if self.is_resting(range, is_confirmed) {
             return Ok(None);
         }
-        for bucket in candidates.buckets {
+        for bucket in candidates {
             let found = self.count(range, bucket).await?;
             buckets.extend((found.left > 0).then_some(bucket));
             job.join(found);
@@ -188,22 +177,22 @@ impl Recoder {
         Self { host, client, every, work, inputs, urgent_until, rests, jobs, failures: 0, meter }
     }
 
-    async fn candidates(&self, range: LedRange<'_>) -> Result<Candidates> {
+    /// The buckets that may have work, and whether an earlier scan has seen some of it.
+    async fn candidates(&self, range: LedRange<'_>) -> Result<(Vec<BucketId>, bool)> {
         let SummaryAnswer::Storage(summaries) = range.summary(SummaryQuery::Storage).await? else {
             bail!(UNEXPECTED)
         };
-        let mut found = Candidates::default();
+        let (mut buckets, mut is_confirmed) = (Vec::new(), false);
         for (bucket, scanned, mut all) in summaries {
             if let Some(scanned) = &scanned {
-                found.is_confirmed |= shows_work(&self.client, bucket, scanned);
-                found.has_new_inline |= u64::from(all.inline_bytes) > self.inputs.inline_limit;
+                is_confirmed |= shows_work(&self.client, bucket, scanned);
                 all.include(scanned);
             }
             if scanned.is_none() || shows_work(&self.client, bucket, &all) {
-                found.buckets.push(bucket);
+                buckets.push(bucket);
             }
         }
-        Ok(found)
+        Ok((buckets, is_confirmed))
     }
 
     /// Work that ordinary writes cause accumulates for a cycle, so that one scan finds all of it.

@@ -331,7 +331,11 @@ impl Committer {
         if self.compactor.has_work(&self.core) {
             return self.queue.try_recv();
         }
-        self.queue.recv().await.ok_or(TryRecvError::Disconnected)
+        tokio::select! {
+            biased;
+            message = self.queue.recv() => message.ok_or(TryRecvError::Disconnected),
+            Ok(_) = self.core.chores.reserve(), if self.reclaimer.awaits_helper() => Ok(Message::Wake),
+        }
     }
 
     /// Collects queued jobs up to the batch limits. A key appears at most once in a batch.

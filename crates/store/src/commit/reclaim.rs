@@ -27,7 +27,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::sync::oneshot;
+use tokio::sync::mpsc::error::TrySendError;
 
 /// The number of small segments kept for reuse. Further ones are removed.
 const RECYCLED_MAX: usize = 4;
@@ -52,8 +52,8 @@ pub(crate) struct Reclaimer {
     awaits_readers: bool,
     /// That space includes a whole segment.
     is_segment_read: bool,
-    /// Owns the task that wakes the committer when the helper's queue is no longer full.
-    retry: Option<oneshot::Receiver<()>>,
+    /// The last step found the helper's queue full.
+    awaits_helper: bool,
 }
 
 impl Reclaimer {
@@ -100,7 +100,12 @@ impl Reclaimer {
 
     /// Whether space is about to be freed.
     pub(crate) fn is_busy(&self) -> bool {
-        self.is_running || self.awaits_readers
+        self.is_running || self.awaits_readers || self.awaits_helper
+    }
+
+    /// Whether [`Self::step`] must run again as soon as the helper's queue has space.
+    pub(crate) fn awaits_helper(&self) -> bool {
+        self.awaits_helper
     }
 
     /// Whether the helper is freeing space now.
@@ -145,10 +150,13 @@ impl Reclaimer {
             self.look_at(condemned.segment.clone(), condemned.era);
             self.condemn(condemned);
         }
+        self.awaits_helper = false;
         if self.is_running || !core.is_writable() {
             return;
         }
-        let Ok(slot) = core.chores.try_reserve() else { return self.retry_later(core) };
+        let slot = core.chores.try_reserve();
+        self.awaits_helper = matches!(slot, Err(TrySendError::Full(())));
+        let Ok(slot) = slot else { return };
         let gone = self.take_dead_segments(core);
         let punches = self.take_ready_punches(core, &gone);
         if gone.is_empty() && punches.is_empty() {
@@ -160,15 +168,6 @@ impl Reclaimer {
             helper.after_reclaim();
         })));
         self.is_running = true;
-    }
-
-    fn retry_later(&mut self, core: &Arc<Core>) {
-        let waiting = core.clone();
-        self.retry = Some(core.spawn_owned("store reclaim retry", async move {
-            if waiting.chores.reserve().await.map(drop).is_ok() {
-                waiting.wake();
-            }
-        }));
     }
 
     fn take_dead_segments(&mut self, core: &Core) -> Vec<Arc<Segment>> {
