@@ -11,7 +11,7 @@ pub(crate) fn run(only: Option<&str>) -> Result<()> {
     for bug in chosen {
         let clean = test_output(bug, "")?;
         ensure!(
-            clean.contains("ok. 1 passed"),
+            clean.matches("ok. 1 passed").count() == 1,
             "{} does not pass without the bug:\n{clean}",
             bug.test
         );
