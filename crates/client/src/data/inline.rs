@@ -27,6 +27,12 @@ impl Client {
         self.0.inline_limits.cluster.load(Ordering::Relaxed)
     }
 
+    /// How often [`Self::cluster_inline_limit`] has changed.
+    #[doc(hidden)]
+    pub fn cluster_inline_limit_changes(&self) -> u64 {
+        self.0.inline_limits.cluster_changes.load(Ordering::Acquire)
+    }
+
     /// Reads the cluster's limit, and reports that of `node` if it has changed. `is_filling` is whether the node's
     /// metadata disk is filling up, and is `None` if it has none.
     pub async fn refresh_inline_limit(
@@ -47,7 +53,10 @@ impl Client {
             Some(false) => configured,
             None => INLINE_BYTES_MAX as u64,
         };
-        self.0.inline_limits.cluster.store(cluster.min(bytes), Ordering::Relaxed);
+        let (limits, lowest) = (&self.0.inline_limits, cluster.min(bytes));
+        if limits.cluster.swap(lowest, Ordering::Relaxed) != lowest {
+            limits.cluster_changes.fetch_add(1, Ordering::Release);
+        }
         if bytes != reported {
             self.root(RootOp::SetInlineLimit { node, bytes }).await?;
         }

@@ -64,7 +64,8 @@ struct Inputs {
     defaults: [Option<Profile>; 2],
     /// Whether closed groups have less parity than the default profile.
     gains_parity: bool,
-    inline_limit: u64,
+    /// A count, because the limit can rise, admit longer content and fall again between two rounds.
+    inline_limit_changes: u64,
     is_paused: bool,
 }
 
@@ -101,7 +102,7 @@ impl RangeWorker for Recoder {
             profiles: map.profiles.clone(),
             defaults: [1, u64::MAX].map(|length| self.client.wanted_profile(BucketId(0), length)),
             gains_parity,
-            inline_limit: self.client.cluster_inline_limit(),
+            inline_limit_changes: self.client.cluster_inline_limit_changes(),
             is_paused: self.work.is_paused(WorkKind::Recode, None),
         };
         if inputs == self.inputs {
@@ -201,7 +202,7 @@ impl Recoder {
         let is_urgent = is_confirmed
             || now < self.urgent_until
             || self.inputs.gains_parity
-            || self.inputs.inline_limit < INLINE_BYTES_MAX as u64;
+            || self.client.cluster_inline_limit() < INLINE_BYTES_MAX as u64;
         let first = Rest { until: if is_urgent { now } else { now + self.every }, retries: 0 };
         let until = self.rests.lock().entry(range.descriptor.id).or_insert(first).until;
         if now < until {

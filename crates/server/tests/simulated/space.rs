@@ -82,22 +82,29 @@ async fn a_filling_disk_lowers_the_inline_limit_and_a_lower_limit_frees_the_spac
 }
 
 #[tokio::test(start_paused = true)]
-async fn inline_content_that_arrives_after_a_move_does_not_wait_for_the_next_cycle() {
-    let mut cluster = Cluster::start(1, None).await;
+async fn inline_content_moves_without_delay_each_time_the_limit_falls() {
+    let cluster = Cluster::start(1, None).await;
     let (bucket, client) = (cluster.create_bucket("bucket").await, cluster.client().clone());
     client.await_versions(SCALE_VERSIONS).await.unwrap();
-    let mut writer = client.writer(bucket, Some(8000)).await.unwrap();
-    writer.write(vec![7; 8000].into()).await.unwrap();
-    let (inline, _) = writer.finish().await.unwrap();
-    assert!(inline.extents.is_empty());
-    let machine = &mut cluster.machines[0];
-    machine.stop().await;
-    machine.config.meta.inline_up_to_bytes = 512;
-    machine.boot().await;
-
+    let set_limit = async |bytes: u64| {
+        cluster.nodes().for_each(|node| node.client().set_inline_limit(bytes));
+        // The first pass reports the limits of the nodes, and the second reads the lowest.
+        for _ in 0..2 {
+            for (id, node) in (1..).zip(cluster.nodes()) {
+                let is_filling = node.meta().map(|_| false);
+                node.client().refresh_inline_limit(NodeId(id), is_filling).await.unwrap();
+            }
+        }
+    };
     let at = KeyPoint::new(bucket, "key");
     for round in 0..3 {
-        put(&client, &at, inline.clone(), None).await.unwrap();
+        set_limit(8192).await;
+        let mut writer = client.writer(bucket, Some(8000)).await.unwrap();
+        writer.write(vec![7; 8000].into()).await.unwrap();
+        let (content, ticket) = writer.finish().await.unwrap();
+        assert!(content.extents.is_empty(), "round {round}");
+        put(&client, &at, content, Some(ticket)).await.unwrap();
+        set_limit(512).await;
         sleep_ms(60_000).await;
         let page = client.inventory(&at, None, 1).await.unwrap();
         let InventoryEntry::Plain { content, .. } = &page.entries[0] else { panic!("{page:?}") };
