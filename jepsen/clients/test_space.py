@@ -159,11 +159,10 @@ def small_objects_fill_the_data_disk_beside_a_smaller_metadata_disk(node):
     def is_full():
         """Writes can be refused for a while, until the inline content has moved out."""
         keys.update(node.fill([key for key in map(str, range(100_000)) if key not in keys], body))
-        # The reserve is 160 MiB.
-        return shutil.disk_usage(data).free < 170 << 20
+        # The reserve is 160 MiB. Inline content takes space here too, in the archive and the metadata copy.
+        return shutil.disk_usage(data).free < 170 << 20 and len(keys) * len(body) > shutil.disk_usage(metadata).total
 
-    wait("a full data disk", is_full)
-    assert len(keys) * len(body) > shutil.disk_usage(metadata).total
+    wait("a full data disk, with more content than the metadata disk could hold", is_full)
     print(f"{len(keys)} objects fit; used MiB: {[shutil.disk_usage(disk).used >> 20 for disk in node.disks]}")
     for key in sorted(keys)[::50]:
         assert node.s3.get_object(Bucket=BUCKET, Key=key)["Body"].read() == body
