@@ -2,8 +2,19 @@
 
 use ashlar_fuzz::{Mutator, PARSERS, TARGETS, Target, target};
 
-/// Inputs that once broke a promise: the target, and the bytes in hexadecimal.
-const FOUND: [(&str, &str); 0] = [];
+/// Inputs that once violated a property, with their target.
+const FOUND: [(&str, &[u8]); 2] = [
+    (
+        "lifecycle",
+        b"<LifecycleConfiguration><Rule><Status>Enabled</Status><Prefix>\0</Prefix>\
+          <Expiration><Days>1</Days></Expiration></Rule></LifecycleConfiguration>",
+    ),
+    (
+        "websites",
+        b"<WebsiteConfiguration><IndexDocument><Suffix>index</Suffix></IndexDocument>\
+          <ErrorDocument><Key>a\0</Key></ErrorDocument></WebsiteConfiguration>",
+    ),
+];
 
 fn hold(name: &str, inputs: usize) {
     let Target { seeds, run, .. } = target(name).expect("it is there");
@@ -70,8 +81,7 @@ fn parsers_withstand_mutated_input() {
 #[test]
 fn what_was_found_once_is_not_found_again() {
     for (name, input) in FOUND {
-        let input = hex::decode(input).expect("hexadecimal");
-        (target(name).expect("it is there").run)(&input);
+        (target(name).expect("it is there").run)(input);
     }
     assert_eq!(TARGETS.len(), 10, "a new target has a test of its own");
 }

@@ -84,6 +84,10 @@ pub fn parse(bytes: &[u8]) -> S3Result<Element> {
             }
             Event::Text(text) => add_text(&mut open, &text.xml10_content())?,
             Event::CData(text) => add_text(&mut open, &text.xml10_content())?,
+            // quick-xml refuses only this character, which the writer escapes like any other.
+            Event::GeneralRef(reference) if reference.xml10_content() == "#x0" => {
+                add_text(&mut open, "\0")?;
+            }
             Event::GeneralRef(reference) => {
                 let resolved = reference.resolve_char_ref().map_err(malformed)?;
                 let text = match resolved {
@@ -206,7 +210,7 @@ mod tests {
 
     #[test]
     fn what_was_written_reads_back() {
-        let key = " <a>&\"b\"\t\r\n ä";
+        let key = " <a>&\"b\"\t\r\n\0\x01 ä";
         let text = Xml::document("Root", |xml| {
             xml.text("Key", key);
             xml.element("Inner", |xml| xml.value("Size", 7));
