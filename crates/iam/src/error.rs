@@ -41,6 +41,7 @@ macro_rules! codes {
     };
 }
 
+// New codes go last, so that the discriminants of released ones stay the same.
 codes! {
     AccessDenied = FORBIDDEN,
     DeleteConflict = CONFLICT,
@@ -63,8 +64,8 @@ codes! {
     ServiceFailure = INTERNAL_SERVER_ERROR,
     ServiceUnavailable = SERVICE_UNAVAILABLE,
     SignatureDoesNotMatch = FORBIDDEN,
-    Throttling = BAD_REQUEST,
     ValidationError = BAD_REQUEST,
+    Throttling = BAD_REQUEST,
 }
 
 impl Code {
