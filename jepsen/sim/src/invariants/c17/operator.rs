@@ -237,6 +237,10 @@ impl Operator {
             match read(&self.shared.side.world, self.gateway(), name).await {
                 Ok(contents) => return Ok(Some(contents)),
                 Err(ReadError::Failed(why)) if self.can_fail() => return Err(why),
+                // The clock can jump between signing a request and checking its signature.
+                Err(ReadError::Failed(why)) if why.contains("RequestTimeTooSkewed") => {
+                    return Err(why);
+                }
                 Err(ReadError::Failed(why) | ReadError::Wrong(why)) => {
                     self.find(format!("a read of the snapshot {name} failed: {why}"));
                 }
