@@ -291,7 +291,12 @@ impl MetadataDisks {
         let map = self.client.map();
         // A range of three has two voters while the third resyncs.
         let voters_min = if map.nodes.is_empty() || has_enough_nodes(&map) { 2 } else { 3 };
-        let is_needed = meta.fewest_voters().is_some_and(|voters| voters < voters_min);
+        let fewest = meta.fewest_voters();
+        // A stopping node runs none of its replicas, which says nothing about who needs them.
+        if fewest.is_none() && meta.status().is_empty() && !meta.holds().is_empty() {
+            return None;
+        }
+        let is_needed = fewest.is_some_and(|voters| voters < voters_min);
         (is_needed || self.is_ready()).then_some(!is_needed)
     }
 
