@@ -189,6 +189,8 @@ impl DataNode {
             let Ok(Some(meta)) = store.lookup(key).await else { continue };
             let missed = self.healing(store, |healing| healing.in_vain.get(&key).copied());
             match heal(store, meta, missed, source).await {
+                // The shard was deleted during the repair.
+                Ok(()) if matches!(store.lookup(key).await, Ok(None)) => {}
                 Ok(()) => {
                     // More damage is likely, also before the scrub's position, and clients do not read parity.
                     let passes = store.scrub_progress().passes;
