@@ -69,8 +69,11 @@ impl Inner {
             {}
         };
         if self.host.clock.timeout(TRANSFER_RETRY, handed).await.is_err() {
-            tracing::info!(%range, %to, "the chosen replica did not take over; trying the others");
+            tracing::info!(%range, %to, "the chosen replica is not leader yet; trying the others");
             self.hand_over(&group).await;
+            if group.leader() == Some(self.node) {
+                return Err("no other replica has taken over".to_owned());
+            }
         } else {
             tracing::info!(%range, %to, "leadership transferred to balance the load");
         }
