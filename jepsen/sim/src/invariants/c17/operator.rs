@@ -7,7 +7,7 @@ use super::reader::{Contents, ReadError, read};
 use super::{BUCKET, DICE, ID, PURGED_KEY, Shared};
 use crate::aimed::is_calm;
 use crate::invariants::d4::audited;
-use crate::options::Dice;
+use crate::options::{Dice, Fault};
 use crate::world::within;
 use ashlar::operator::Member;
 use ashlar_api::buckets::{SET_PROFILE, SelectBucket, SetBucketProfile};
@@ -238,7 +238,10 @@ impl Operator {
                 Ok(contents) => return Ok(Some(contents)),
                 Err(ReadError::Failed(why)) if self.can_fail() => return Err(why),
                 // The clock can jump between signing a request and checking its signature.
-                Err(ReadError::Failed(why)) if why.contains("RequestTimeTooSkewed") => {
+                Err(ReadError::Failed(why))
+                    if self.shared.options.faults.contains(&Fault::ClockJump)
+                        && why.contains("RequestTimeTooSkewed") =>
+                {
                     return Err(why);
                 }
                 Err(ReadError::Failed(why) | ReadError::Wrong(why)) => {
