@@ -53,18 +53,7 @@ impl Cluster {
         proxy: Option<&Arc<Proxy>>,
         configure: fn(&mut NodeConfig),
     ) -> Self {
-        let founder = |id: u64| Founder {
-            id,
-            name: format!("node-{id}"),
-            zone: format!("zone-{id}"),
-            address: format!("127.0.0.{id}:7400"),
-            roles: if id == 4 { vec![Role::Gateway] } else { vec![Role::Meta, Role::Data] },
-        };
-        let founding = Founding {
-            cluster: ClusterId(7).to_string(),
-            nodes: (1..=nodes).map(founder).collect(),
-            ranges,
-        };
+        let founding = founding(nodes, ranges);
         let fabric = Fabric::new(1, Weather::default());
         let mut machines: Vec<_> = (0..founding.nodes.len())
             .map(|index| Machine::new(&fabric, &founding, index, proxy.cloned()))
@@ -92,7 +81,27 @@ impl Cluster {
     }
 }
 
+fn founding(nodes: u64, ranges: u64) -> Founding {
+    let founder = |id: u64| Founder {
+        id,
+        name: format!("node-{id}"),
+        zone: format!("zone-{id}"),
+        address: format!("127.0.0.{id}:7400"),
+        roles: if id == 4 { vec![Role::Gateway] } else { vec![Role::Meta, Role::Data] },
+    };
+    Founding {
+        cluster: ClusterId(7).to_string(),
+        nodes: (1..=nodes).map(founder).collect(),
+        ranges,
+    }
+}
+
 impl Machine {
+    /// The only machine of a cluster, not yet started.
+    pub(crate) fn single() -> Self {
+        Self::new(&Fabric::new(1, Weather::default()), &founding(1, 1), 0, None)
+    }
+
     fn new(fabric: &Fabric, founding: &Founding, index: usize, proxy: Option<Arc<Proxy>>) -> Self {
         let Founder { id, name, zone, address, roles } = founding.nodes[index].clone();
         let ip = format!("127.0.0.{id}");

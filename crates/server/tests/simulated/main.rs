@@ -13,6 +13,7 @@ mod cluster;
 mod history_usage;
 mod holds;
 mod many_buckets;
+mod node_record;
 mod proxy;
 mod quotas;
 mod range_changes;
