@@ -1419,6 +1419,19 @@ mod tests {
         state.wal.close().await;
     }
 
+    #[tokio::test]
+    async fn r8_a_snapshot_excludes_entries_that_are_applied_after_its_view() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let state = state(directory.path());
+        put_head(&state, &descriptor(3, 1, 0, 9));
+        put_applied(&state, 7);
+        let view = state.map.view();
+        put_applied(&state, 8);
+        let file = state.build(&*view).expect("built");
+        assert_eq!(file.contents.last, Some(log_id(1, 7)));
+        state.wal.close().await;
+    }
+
     /// A view during whose reads another snapshot is written.
     struct Overtaken<'a>(&'a State);
 

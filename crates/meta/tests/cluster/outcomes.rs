@@ -91,6 +91,21 @@ async fn c7_a_leader_without_a_quorum_withdraws_queued_commands() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn r5_a_leader_without_a_quorum_does_not_acknowledge_a_delete() {
+    simulate(|mut cluster, _| async move {
+        cluster.put("key", 1).await;
+        let (leader, followers) = cluster.roles();
+        for follower in followers {
+            cluster.kill(follower).await;
+        }
+        let command = Command { caller: None, op: delete("key") };
+        let result = cluster.nodes[&leader].meta.execute(RANGE, EPOCH, command).await;
+        assert!(matches!(result, Err(NotDone::Unknown(_))), "{result:?}");
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn c7_a_closing_replica_refuses_queued_commands() {
     simulate(|mut cluster, _| async move { cluster.strand_two_commands(true).await }).await;
 }

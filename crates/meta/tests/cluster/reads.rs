@@ -55,3 +55,18 @@ async fn r11_a_new_leader_answers_no_read_until_it_has_applied_the_acknowledged_
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn r11_a_root_leader_without_a_quorum_answers_no_read() {
+    simulate(|mut cluster, _| async move {
+        let leader = cluster.leader(RangeId::ROOT).expect("the root has a leader");
+        let meta = cluster.nodes[&leader].meta.clone();
+        meta.root_query(RootQuery::Replicas).await.expect("the leader has a quorum");
+        for follower in cluster.voters.clone().into_iter().filter(|&node| node != leader) {
+            cluster.kill(follower).await;
+        }
+        let answer = meta.root_query(RootQuery::Replicas).await;
+        assert!(matches!(answer, Err(NotDone::Busy { .. })), "{answer:?}");
+    })
+    .await;
+}

@@ -1,4 +1,4 @@
-//! A start does not read large snapshots, and still notices damage in them.
+//! What a start reads, and which files it trusts.
 
 use super::counted::counting_reads;
 use super::disk::put_much;
@@ -97,5 +97,37 @@ async fn r8_a_large_damaged_snapshot_is_not_installed_when_the_store_is_lost() {
         matches!(&damaged[..], [one] if one.range == RANGE && one.why.contains("checksum")),
         "{damaged:?}"
     );
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn r8_a_store_that_is_ahead_of_an_intact_log_is_rebuilt() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.open_bucket().await;
+    cluster.wait("all replicas have caught up", Cluster::is_level).await;
+    let node = NodeId(3);
+    let (log, older_log) = (cluster.dir(node).join("wal"), cluster.directory.path().join("older"));
+    cluster.stop(node).await;
+    cluster.copy_dir(&log, &older_log);
+    cluster.boot(node).await;
+    let written = cluster.put("key", 1).await.index;
+    cluster
+        .wait("the write is applied", |cluster| {
+            cluster.status(node, RANGE).applied >= Some(written)
+        })
+        .await;
+    cluster.stop(node).await;
+    cluster.stop_all().await;
+
+    RealDisk.remove_dir_all(&log).expect("removed");
+    cluster.copy_dir(&older_log, &log);
+    cluster.boot(node).await;
+    let applied = cluster.status(node, RANGE).applied;
+    assert!(applied < Some(written), "{applied:?} is not in the log");
+
+    cluster.boot(NodeId(1)).await;
+    cluster.boot(NodeId(2)).await;
+    assert_eq!(cluster.get("key").await, Some(1));
+    cluster.converge().await;
     cluster.stop_all().await;
 }

@@ -92,3 +92,24 @@ async fn d1_a_failed_sync_at_each_of_the_first_200_loses_nothing_that_was_acknow
     }
     assert!(served > 180, "{served}");
 }
+
+#[tokio::test]
+async fn d1_a_large_shard_is_refused_if_its_disk_fails_while_it_arrives() {
+    let sim = SimDisk::new();
+    sim.create_dir_all(Path::new(DIR)).unwrap();
+    let disk = FaultyDisk::new(Arc::new(sim.boot()));
+    let node = start_on(&disk).await.unwrap();
+    let (id, content) = (node.disks()[0].id, bytes(70_000));
+    let request = Request::put(format!("{}?{}", at(id, 1), facts(content.len())))
+        .header(CRC_HEADER, format_crc(crc32c::crc32c(&content)));
+    let other_writer = node.clone();
+    let body = stream::once(async move {
+        disk.add(Fault::always(Operation::Sync, Trouble::Error(io::ErrorKind::Other)));
+        assert_eq!(refusal(&put(&other_writer, &at(id, 2), 500).await), Some(ShardRefusal::Io));
+        Ok::<_, io::Error>(content)
+    });
+    let request = request.body(Body::from_stream(body)).unwrap();
+    let answer = node.router().oneshot(request).await.unwrap();
+    assert_eq!(refusal(&answer), Some(ShardRefusal::NotWritable));
+    node.stop().await;
+}
