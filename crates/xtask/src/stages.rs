@@ -54,12 +54,18 @@ pub(crate) fn cargo(args: &str) -> Result<()> {
     Ok(())
 }
 
-/// Cargo with a wrapper that leaves most test executables unoptimised. Rustdoc warnings are errors.
+/// Cargo in the build environment. Rustdoc warnings are errors.
+pub(crate) fn cargo_command(args: &str) -> Command {
+    let mut command = in_build_environment("cargo");
+    command.args(args.split(' ')).env("RUSTDOCFLAGS", "-D warnings");
+    command
+}
+
+/// A program that may run Cargo, with a wrapper that leaves most test executables unoptimised.
 ///
 /// Nothing here may change Cargo's fingerprints, or `cargo run` and xtask would each compile everything.
-pub(crate) fn cargo_command(args: &str) -> Command {
-    let mut command = Command::new("cargo");
-    command.args(args.split(' ')).env("RUSTDOCFLAGS", "-D warnings");
+pub(crate) fn in_build_environment(program: &str) -> Command {
+    let mut command = Command::new(program);
     // `cargo run` sets these for xtask. The build script of `ring` watches them, so they would invalidate other builds.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();

@@ -125,8 +125,9 @@ pub(super) fn power_cuts(seed: u64, figures: &mut Value) -> Result<()> {
 
 fn judge(passed: bool, lines: &[String]) -> Result<()> {
     ensure!(passed, "the harness failed");
-    let has_skipped = lines.iter().any(|line| line.starts_with("SKIP "));
-    ensure!(!has_skipped, Inconclusive("this machine cannot inject every fault"));
+    let has = |prefix: &str| lines.iter().any(|line| line.starts_with(prefix));
+    ensure!(!has("SKIP "), Inconclusive("this machine cannot inject every fault"));
+    ensure!(!has("LEFT "), Inconclusive("the time ran out before the last step"));
     Ok(())
 }
 
@@ -159,6 +160,16 @@ fn capture(command: &mut Command) -> Result<(bool, Vec<String>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_run_that_omits_a_step_is_inconclusive() {
+        for line in
+            ["SKIP disk-replaced: it needs disk images", "LEFT node-joins: the time is over"]
+        {
+            assert!(judge(true, &[line.to_owned()]).unwrap_err().is::<Inconclusive>(), "{line}");
+        }
+        judge(true, &["PASS node-joins".to_owned()]).unwrap();
+    }
 
     #[test]
     fn a_verdict_yields_fault_counts_and_write_gaps() {

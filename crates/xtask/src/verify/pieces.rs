@@ -99,7 +99,8 @@ fn deep() -> Vec<Piece> {
 /// The long fault tests.
 pub(super) fn long() -> Vec<Piece> {
     vec![
-        Piece { targets: SWEEP_TARGETS, ..piece("sim", 10, Kind::Sweep) },
+        // A shorter sweep has too few seeds to detect a fault that no longer strikes.
+        Piece { targets: SWEEP_TARGETS, ..piece("sim", 30, Kind::Sweep) },
         piece("bugs", 30, Kind::SeededBugs),
         piece("tested-bugs", 15, Kind::TestedBugs),
         Piece { targets: POWER_CUT_TARGETS, ..piece("powercut", 15, Kind::PowerCuts) },
@@ -277,7 +278,7 @@ mod tests {
     #[test]
     fn only_pieces_whose_runs_add_up_are_shortened() {
         let lengths = |name| [60, 14, 3].map(|left| named(name).unwrap().length_within(left));
-        assert_eq!(lengths("sim"), [Some(10), Some(10), Some(3)]);
+        assert_eq!(lengths("sim"), [Some(30), Some(14), Some(3)]);
         assert_eq!(lengths("storm"), [Some(20), Some(9), None]);
         assert_eq!(lengths("zone"), [Some(20), None, None]);
         assert_eq!(lengths("powercut"), [Some(15), None, None]);
