@@ -61,7 +61,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a shard is acknowledged before it is on stable storage",
         breaks: "D1",
         faults: "power-all",
-        seed: Seed::Known(2),
+        seed: Seed::Known(1),
     },
     Bug {
         id: "damaged-replica-votes",
@@ -89,14 +89,14 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a command that is sent again is applied again",
         breaks: "C2",
         faults: "partition,storm",
-        seed: Seed::Known(21),
+        seed: Seed::Known(7),
     },
     Bug {
         id: "unknown-is-refused",
         what: "a gateway says of a write whose outcome is not known that it was not applied",
         breaks: "C7",
         faults: "pause,partition,power-some",
-        seed: Seed::Known(64),
+        seed: Seed::Known(28),
     },
     Bug {
         id: "snapshot-without-sync",
@@ -215,7 +215,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a data node that does not answer is taken to have deleted its shards",
         breaks: "D3",
         faults: "rare-turns",
-        seed: Seed::Known(1),
+        seed: Seed::Known(7),
     },
     Bug {
         id: "collected-at-homes-alone",
@@ -229,14 +229,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a slot comes back to a disk that still has what was deleted while it was away",
         breaks: "D3",
         faults: "drain",
-        seed: Seed::Known(53),
-    },
-    Bug {
-        id: "snapshot-says-too-much",
-        what: "a snapshot names the entry that is applied when it is written, and not that of its rows",
-        breaks: "R8",
-        faults: "kill-builder",
-        seed: Seed::Known(2),
+        seed: Seed::Known(1),
     },
     Bug {
         id: "installed-over-old-rows",
@@ -313,14 +306,14 @@ pub const CATALOGUE: &[Bug] = &[
         what: "what is given up is abandoned under a number of its own, also where it was applied",
         breaks: "D2",
         faults: "hang-up",
-        seed: Seed::Known(3),
+        seed: Seed::Known(26),
     },
     Bug {
         id: "refused-and-counted",
         what: "a shard that its home has refused counts as stored",
         breaks: "D1",
         faults: "kill,storm",
-        seed: Seed::Known(81),
+        seed: Seed::Known(1),
     },
     Bug {
         id: "short-and-not-noted",
@@ -341,7 +334,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a lost cell is what the buffer had before",
         breaks: "D5",
         faults: "kill,slow-disk",
-        seed: Seed::Known(11),
+        seed: Seed::Known(2),
     },
     Bug {
         id: "one-id-for-two-extents",
@@ -404,7 +397,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a small shard is served without a look at its checksum",
         breaks: "D5",
         faults: "rot-all",
-        seed: Seed::Known(2),
+        seed: Seed::Known(18),
     },
     Bug {
         id: "segment-name-without-sync",
@@ -425,7 +418,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "large shards are acknowledged before they are on stable storage",
         breaks: "D1",
         faults: "power-all",
-        seed: Seed::Known(217),
+        seed: Seed::Known(1),
     },
     Bug {
         id: "log-name-without-sync",
@@ -530,7 +523,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "whoever believes to lead a range answers lists without asking a quorum",
         breaks: "C4",
         faults: "lister,partition",
-        seed: Seed::Known(11),
+        seed: Seed::Known(1),
     },
     Bug {
         id: "written-under-the-old-epoch",
@@ -551,13 +544,6 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a vote is given before it is on stable storage",
         breaks: "R7",
         faults: "cut-voter",
-        seed: Seed::Known(1),
-    },
-    Bug {
-        id: "acknowledged-before-commit",
-        what: "a leader acknowledges a delete that no quorum has taken",
-        breaks: "R5",
-        faults: "late-leader",
         seed: Seed::Known(1),
     },
     Bug {
@@ -582,13 +568,6 @@ pub const CATALOGUE: &[Bug] = &[
         seed: Seed::Known(1),
     },
     Bug {
-        id: "map-ahead-of-a-sound-log",
-        what: "a map that lies ahead of the log is trusted, where that log has ended cleanly",
-        breaks: "R8",
-        faults: "hanging-disk,kill --kept-maps",
-        seed: Seed::Known(39),
-    },
-    Bug {
         id: "received-snapshot-without-sync",
         what: "a snapshot that a leader has sent is installed before it is on stable storage",
         breaks: "R8",
@@ -610,25 +589,11 @@ pub const CATALOGUE: &[Bug] = &[
         seed: Seed::Known(1),
     },
     Bug {
-        id: "root-answers-without-quorum",
-        what: "whoever believes to lead the root answers from what it has when no quorum confirms it",
-        breaks: "C11",
-        faults: "partition-leader --work buckets",
-        seed: Seed::Known(5),
-    },
-    Bug {
         id: "refused-heartbeat-is-a-loss",
         what: "a replica that refuses the heartbeat of a deposed leader takes that for a sign that it has lost entries",
         breaks: "R8",
         faults: "partition-leader",
         seed: Seed::Known(1),
-    },
-    Bug {
-        id: "written-is-committed",
-        what: "a long shard is acknowledged because all of it was written, although its disk has failed since and refuses the commit",
-        breaks: "D1",
-        faults: "move-slots,failed-sync",
-        seed: Seed::Known(2),
     },
     Bug {
         id: "unread-at-home-is-gone",
@@ -642,7 +607,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "the scrub deletes a shard that it cannot read just now",
         breaks: "D2",
         faults: "read-errors,rot-kept",
-        seed: Seed::Known(4),
+        seed: Seed::Known(5),
     },
     Bug {
         id: "scrub-ends-with-a-failed-read",
@@ -656,7 +621,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "compaction deletes a shard that it cannot read just now, to be done with its segment",
         breaks: "D2",
         faults: "move-slots,read-errors",
-        seed: Seed::Known(3),
+        seed: Seed::Known(8),
     },
     Bug {
         id: "unused-writer-keeps-its-memory",
@@ -677,7 +642,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "whether a bucket exists is answered by what the gateway remembers",
         breaks: "C11",
         faults: "clock-jump --work buckets",
-        seed: Seed::Known(1),
+        seed: Seed::Known(3),
     },
     Bug {
         id: "name-is-taken-in-memory",
@@ -691,7 +656,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a bucket of which an answer was lost is made once more under another nonce, and its maker hears that it exists",
         breaks: "C7",
         faults: "storm,partition-leader --work buckets",
-        seed: Seed::Known(5),
+        seed: Seed::Known(3),
     },
     Bug {
         id: "late-answer-hides-partition",
@@ -705,7 +670,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a revocation is acknowledged before all nodes have it",
         breaks: "S1",
         faults: "revoke",
-        seed: Seed::Known(2),
+        seed: Seed::Known(1),
     },
     Bug {
         id: "lease-never-ends",
@@ -740,7 +705,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "where the root does not answer in time, there is said to be no such bucket",
         breaks: "C7",
         faults: "lone-leader",
-        seed: Seed::Known(1),
+        seed: Seed::Known(8),
     },
     Bug {
         id: "unanswered-is-no-such-key",
@@ -768,7 +733,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "what a command that was sent has named is abandoned at the first range of its bucket, which knows nothing of the command",
         breaks: "D2",
         faults: "hang-up,split",
-        seed: Seed::Known(3),
+        seed: Seed::Known(22),
     },
     Bug {
         id: "sent-and-not-abandoned",
@@ -796,14 +761,14 @@ pub const CATALOGUE: &[Bug] = &[
         what: "the shards of a rebuild that has failed are told to the range as rebuilt",
         breaks: "D4",
         faults: "kill,partition,read-errors --versions",
-        seed: Seed::Known(1),
+        seed: Seed::Known(4),
     },
     Bug {
         id: "directory-followed-no-more",
         what: "a node that once gets no answer about who holds which range never asks again",
         breaks: "R4",
         faults: "lose-node,move-replica,partition",
-        seed: Seed::Known(1),
+        seed: Seed::Known(32),
     },
     Bug {
         id: "loss-of-a-version-not-told",
@@ -831,14 +796,14 @@ pub const CATALOGUE: &[Bug] = &[
         what: "shards on a node that is passed over, because it did not answer a moment ago, count as deleted",
         breaks: "D3",
         faults: "rare-turns,split",
-        seed: Seed::Known(1),
+        seed: Seed::Known(25),
     },
     Bug {
         id: "grace-of-one-gateway",
         what: "before garbage is deleted only the reads of the first gateway are waited for",
         breaks: "D2",
         faults: "slow-reader",
-        seed: Seed::Known(1),
+        seed: Seed::Known(4),
     },
     Bug {
         id: "failed-notification-skipped",

@@ -348,6 +348,36 @@ pub const TESTED: &[Tested] = &[
         target: "--test cluster",
         test: "r11_a_new_leader_answers_no_read_until_it_has_applied_the_acknowledged_writes",
     },
+    Tested {
+        id: "snapshot-says-too-much",
+        what: "a snapshot claims entries that were applied after its view",
+        target: "--lib",
+        test: "r8_a_snapshot_excludes_entries_that_are_applied_after_its_view",
+    },
+    Tested {
+        id: "acknowledged-before-commit",
+        what: "a leader acknowledges a delete that is not committed",
+        target: "--test cluster",
+        test: "r5_a_leader_without_a_quorum_does_not_acknowledge_a_delete",
+    },
+    Tested {
+        id: "map-ahead-of-a-sound-log",
+        what: "a store that is ahead of an intact log is trusted",
+        target: "--test cluster",
+        test: "r8_a_store_that_is_ahead_of_an_intact_log_is_rebuilt",
+    },
+    Tested {
+        id: "root-answers-without-quorum",
+        what: "the root leader answers a read without a quorum",
+        target: "--test cluster",
+        test: "r11_a_root_leader_without_a_quorum_answers_no_read",
+    },
+    Tested {
+        id: "written-is-committed",
+        what: "a large shard is acknowledged although its failed disk refuses the commit",
+        target: "--lib",
+        test: "d1_a_large_shard_is_refused_if_its_disk_fails_while_it_arrives",
+    },
 ];
 
 /// Bugs that were tried, and that no test is known to catch. They have no `bug!` site.
