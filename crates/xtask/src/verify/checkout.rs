@@ -48,7 +48,12 @@ impl Checkout {
         let repository = git(".", &["rev-parse", "--show-toplevel"])?;
         git(dir, &["init", "--quiet", "tree"])?;
         git(&tree, &["fetch", "--quiet", "--update-shallow", &repository, &commit])?;
-        git(&tree, &["checkout", "--quiet", "--force", "--detach", &commit])?;
+        if git(&tree, &["rev-parse", "HEAD"]).is_ok_and(|head| head == commit) {
+            // A checkout would rewrite `HEAD`, and Cargo would rebuild the binary, which includes the commit.
+            git(&tree, &["read-tree", "--reset", "-u", "HEAD"])?;
+        } else {
+            git(&tree, &["checkout", "--quiet", "--force", "--detach", &commit])?;
+        }
         git(&tree, &["clean", "--quiet", "--force", "-d"])?;
         Ok(Self { code: code_hash(&commit)?, commit, tree, logs, _lock: lock })
     }
