@@ -9,6 +9,8 @@ pub(crate) struct Counts {
     passed: u64,
     failed: u64,
     pub(crate) skipped: u64,
+    /// How many of the skipped tests belong to a higher tier.
+    deferred: u64,
     /// The lines that name a failure or a skip, repeated in the report.
     notes: Vec<String>,
 }
@@ -18,6 +20,7 @@ impl Counts {
         self.passed += other.passed;
         self.failed += other.failed;
         self.skipped += other.skipped;
+        self.deferred += other.deferred;
         self.notes.extend(other.notes);
     }
 
@@ -29,8 +32,15 @@ impl Counts {
         }
     }
 
-    pub(crate) fn skip(&mut self, count: u64, reason: &str) {
+    /// Whether every test of the tier ran.
+    pub(crate) fn covers_tier(&self) -> bool {
+        self.skipped == self.deferred
+    }
+
+    /// Counts tests that are skipped because they belong to a higher tier.
+    pub(crate) fn defer(&mut self, count: u64, reason: &str) {
         self.skipped += count;
+        self.deferred += count;
         self.notes.extend((count > 0).then(|| format!("SKIP {reason}")));
     }
 
@@ -87,8 +97,8 @@ pub(crate) fn of_cargo_test(command: &mut Command) -> Result<Counts> {
         Counts { passed: total("passed"), failed: total("failed"), ..Counts::of_notes(&lines) };
     counts.notes.extend(panic_messages(&lines));
     let (ignored, filtered) = (total("ignored"), total("filtered out"));
-    counts.skip(ignored, &format!("{ignored} ignored Rust tests"));
-    counts.skip(filtered, &format!("{filtered} Rust tests (--deep)"));
+    counts.defer(ignored, &format!("{ignored} ignored Rust tests"));
+    counts.defer(filtered, &format!("{filtered} Rust tests (--deep)"));
     if !success && counts.failed == 0 {
         counts.fail("a test executable crashed or did not build");
     }
@@ -147,6 +157,21 @@ mod tests {
     fn skips_are_counted_once() {
         assert_eq!(count(of_suite, "echo SKIP no root; echo 0 passed, 0 failed"), (0, 0, 1));
         assert_eq!(count(of_suite, "echo SKIP a; echo 2 passed, 0 failed, 1 skipped"), (2, 0, 1));
+    }
+
+    #[test]
+    fn only_tests_of_a_higher_tier_may_be_missing_from_a_tier() {
+        let mut counts = Counts::default();
+        counts.defer(3, "slow tests (--deep)");
+        let mut total = Counts::default();
+        total.add(counts);
+        assert!(total.covers_tier());
+        total.add(of_output(
+            "operator",
+            true,
+            &["SKIP no root".into(), "0 passed, 0 failed".into()],
+        ));
+        assert!(!total.covers_tier());
     }
 
     #[test]

@@ -53,7 +53,7 @@ pub(crate) fn run(tier: Tier) -> Result<Counts> {
     let (selected, higher): (Vec<_>, Vec<_>) = all().partition(|(group, _)| group.tier <= tier);
     let mut counts = pool::run(jobs(&selected)?, None)?;
     for (group, suite) in higher {
-        counts.skip(1, &format!("{} (--{:?})", suite.name, group.tier).to_lowercase());
+        counts.defer(1, &format!("{} (--{:?})", suite.name, group.tier).to_lowercase());
     }
     Ok(counts)
 }

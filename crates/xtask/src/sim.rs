@@ -269,10 +269,14 @@ impl Simulation {
 
 /// Seeds that differ from run to run.
 pub(crate) fn fresh_base() -> u64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    let base = since.unwrap_or_default().as_secs() * 1_000;
+    let base = base_from_clock();
     println!("fresh seeds from {base} on");
     base
+}
+
+pub(crate) fn base_from_clock() -> u64 {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    since.unwrap_or_default().as_secs() * 1_000
 }
 
 /// A run that goes on.

@@ -53,6 +53,11 @@ pub(crate) fn run(args: TestArgs, stages: &mut Stages) -> Result<()> {
     if tier == Tier::Deep {
         return pieces::deep_tier(args.seed.unwrap_or_else(sim::fresh_base));
     }
+    run_and_count(tier, stages)?.report()
+}
+
+/// Runs the quick or the cluster tier.
+pub(crate) fn run_and_count(tier: Tier, stages: &mut Stages) -> Result<Counts> {
     let targets = targets(tier)?;
     let mut simulation = stages.run("build", || {
         if tier == Tier::Quick {
@@ -74,7 +79,7 @@ pub(crate) fn run(args: TestArgs, stages: &mut Stages) -> Result<()> {
     if tier == Tier::Quick {
         println!("not built: the cluster tests and the harnesses (--cluster)");
     }
-    counts.report()
+    Ok(counts)
 }
 
 /// Builds only what runs. The lint checks the benchmarks and the other harnesses.

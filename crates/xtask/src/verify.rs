@@ -67,7 +67,7 @@ fn verify(args: &VerifyArgs, default: Vec<Piece>) -> Result<()> {
     let checkout = Checkout::open(&args.dir)?;
     let mut records = Records::read()?;
     let unsuccessful = schedule(&selected, resumes, &checkout.code, &mut records, |piece| {
-        let run = checkout.run(piece, deadline)?;
+        let run = checkout.run(piece, Records::read()?.seed_to_repeat(piece), deadline)?;
         if let Some(run) = &run {
             // Another process may have changed the file, for example by switching branches.
             let mut stored = Records::read()?;

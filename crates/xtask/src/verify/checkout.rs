@@ -59,14 +59,22 @@ impl Checkout {
     }
 
     /// Builds and runs a piece, and returns its record. `None` means that it does not fit before the deadline.
-    pub(super) fn run(&self, piece: &Piece, deadline: Option<Instant>) -> Result<Option<Value>> {
+    pub(super) fn run(
+        &self,
+        piece: &Piece,
+        failed_seed: Option<u64>,
+        deadline: Option<Instant>,
+    ) -> Result<Option<Value>> {
         let left = |end: Instant| end.saturating_duration_since(Instant::now()).as_secs() / 60;
         let length = || piece.length_within(deadline.map_or(u64::MAX, left));
         if length().is_none() {
             return Ok(None);
         }
-        let (name, seed) = (&piece.name, crate::sim::fresh_base());
-        let path = self.logs.join(format!("{name}-{seed}.log"));
+        let (name, fresh_seed) = (&piece.name, crate::sim::base_from_clock());
+        let seed = failed_seed.unwrap_or(fresh_seed);
+        println!("{name}: seed {seed}{}", failed_seed.map_or("", |_| ", which failed before"));
+        // A repetition must not overwrite the log of the failure.
+        let path = self.logs.join(format!("{name}-{fresh_seed}.log"));
         let log = File::create(&path)?;
         println!("{name}: building; the log is {}", path.display());
         let build = format!("xtask piece {name} --build-only");

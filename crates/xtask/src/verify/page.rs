@@ -60,8 +60,9 @@ fn pieces_section(records: &Records, pieces: &[Piece]) -> Result<String> {
 
 fn runs_section(records: &Records) -> Result<String> {
     let mut page = String::from(
-        "\n## Checking and repeating a run\n\nThe table lists the run whose history is kept, and every run that did not pass. To \
-         repeat one, check out its commit and run the command. To check the history:\n\n\
+        "\n## Checking and repeating a run\n\nThe table lists the run whose history is kept, failed runs whose seeds have not passed since, and \
+         other runs that did not pass on the code that their piece last tested. To repeat one, check out its commit and run the \
+         command. To check the history:\n\n\
          ```bash\nzstd -dc docs/reliability/runs/*.history.jsonl.zst > history.jsonl\n\
          cargo run --release -p ashlar-check -- history.jsonl\n```\n\n\
          | Commit | Command | Result | Files |\n|---|---|---|---|\n",

@@ -6,7 +6,7 @@ use crate::chaos::{self, RELEASES, Release};
 use crate::counts::{self, Counts};
 use crate::sim::{self, Program};
 use crate::stages::{self, Stages, cargo};
-use crate::tiers::{self, TestArgs};
+use crate::tiers::{self, Tier};
 use crate::{e2e, python, semver};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -182,7 +182,12 @@ impl Piece {
     /// Runs the piece, and adds what it measured to `figures` even if it fails.
     fn run(&self, seed: u64, minutes: u64, figures: &mut Value) -> Result<()> {
         match self.kind {
-            Kind::ClusterTier => tiers::run(TestArgs::CI, &mut Stages::default()),
+            Kind::ClusterTier => {
+                let counts = tiers::run_and_count(Tier::Cluster, &mut Stages::default())?;
+                counts.report()?;
+                ensure!(counts.covers_tier(), Inconclusive("tests were skipped"));
+                Ok(())
+            }
             Kind::Lint => crate::lint(&mut Stages::default()),
             Kind::RustTests => complete(&tiers::deep_rust_tests(seed)?),
             Kind::Seeds => harnesses::sweep(Program::OfTests, seed, DEEP_SEEDS, None, figures),

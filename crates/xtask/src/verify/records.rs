@@ -1,10 +1,10 @@
-//! The recorded runs. For each piece, only the runs on its most recently tested code are kept.
+//! The recorded runs: for each piece, those on its most recently tested code, and failures whose seeds have not passed since.
 
 use super::pieces::Piece;
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::path::Path;
-use std::{fmt, fs};
+use std::{fmt, fs, slice};
 
 const PATH: &str = "docs/reliability/runs.jsonl";
 pub(super) const PASSED: &str = "passed";
@@ -60,8 +60,28 @@ impl Records {
     }
 
     pub(super) fn add(&mut self, run: Value) {
-        self.0.retain(|other| other["piece"] != run["piece"] || other["tree"] == run["tree"]);
+        let (piece, code) = (run["piece"].clone(), run["tree"].clone());
         self.0.push(run);
+        let kept = self.0.iter().enumerate().filter(|&(at, run)| {
+            run["piece"] != piece || run["tree"] == code || self.failing_seed(at).is_some()
+        });
+        self.0 = kept.map(|(_, run)| run.clone()).collect();
+    }
+
+    /// The first seed that has failed in this piece, on any code, and has not passed since.
+    pub(super) fn seed_to_repeat(&self, piece: &Piece) -> Option<u64> {
+        let mut of_piece = (0..self.0.len()).filter(|&at| self.0[at]["piece"] == piece.name);
+        of_piece.find_map(|at| self.failing_seed(at))
+    }
+
+    /// The first seed that failed in the run at this index, and that no later run has passed.
+    fn failing_seed(&self, at: usize) -> Option<u64> {
+        let (run, later) = self.0[at..].split_first().filter(|(run, _)| run["result"] == FAILED)?;
+        let passed = |other: &&Value| other["piece"] == run["piece"] && other["result"] == PASSED;
+        let has_passed = |seed| later.iter().filter(passed).any(|other| covers(other, seed));
+        let found_by = run["found_by"].as_array().filter(|seeds| !seeds.is_empty());
+        let seeds = found_by.map_or_else(|| slice::from_ref(&run["seed"]), Vec::as_slice);
+        seeds.iter().filter_map(Value::as_u64).filter(|&seed| !has_passed(seed)).min()
     }
 
     pub(super) fn of(&self, piece: &Piece, code: &str) -> impl Iterator<Item = &Value> {
@@ -86,5 +106,49 @@ impl Records {
         } else {
             Status::Partial
         }
+    }
+}
+
+/// Whether a run used this seed. A sweep, which has the field `found_by`, uses `count` consecutive seeds.
+fn covers(run: &Value, seed: u64) -> bool {
+    let count = if run["found_by"].is_array() { run["count"].as_u64().unwrap_or(0) } else { 1 };
+    let offset = run["seed"].as_u64().and_then(|first| seed.checked_sub(first));
+    offset.is_some_and(|offset| offset < count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verify::pieces;
+    use serde_json::json;
+
+    /// Adds a run, and returns the seed to repeat and the number of records.
+    fn add(records: &mut Records, run: Value) -> (Option<u64>, usize) {
+        let piece = pieces::named(run["piece"].as_str().unwrap()).unwrap();
+        records.add(run);
+        (records.seed_to_repeat(&piece), records.0.len())
+    }
+
+    #[test]
+    fn a_failure_is_kept_on_new_code_until_its_seed_passes() {
+        let run = |piece, code, seed, result| json!({ "piece": piece, "tree": code, "seed": seed, "result": result, "count": 900 });
+        let records = &mut Records::default();
+        assert_eq!(add(records, run("zone", "a", 7, FAILED)), (Some(7), 1));
+        assert_eq!(add(records, run("storm", "b", 7, PASSED)), (None, 2));
+        assert_eq!(add(records, run("zone", "b", 7, INCONCLUSIVE)), (Some(7), 3));
+        assert_eq!(add(records, run("zone", "c", 6, PASSED)), (Some(7), 3));
+        assert_eq!(add(records, run("zone", "d", 7, PASSED)), (None, 2));
+    }
+
+    #[test]
+    fn a_sweep_repeats_every_seed_that_failed() {
+        let run = |code, seed, count, found_by: &[u64]| {
+            let result = if found_by.is_empty() { PASSED } else { FAILED };
+            json!({ "piece": "sim", "tree": code, "seed": seed, "result": result, "count": count, "found_by": found_by })
+        };
+        let records = &mut Records::default();
+        assert_eq!(add(records, run("a", 0, 500, &[21, 20, 30, 35])), (Some(20), 1));
+        assert_eq!(add(records, run("b", 20, 10, &[])), (Some(30), 2));
+        assert_eq!(add(records, run("b", 30, 10, &[])), (None, 2));
     }
 }
