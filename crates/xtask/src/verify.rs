@@ -64,8 +64,8 @@ fn verify(args: &VerifyArgs, default: Vec<Piece>) -> Result<()> {
     let resumes = named.is_empty();
     let selected = if resumes { default } else { named };
     let deadline = args.minutes.map(|minutes| Instant::now() + Duration::from_mins(minutes));
-    let checkout = Checkout::open(&args.dir)?;
     let mut records = Records::read()?;
+    let checkout = Checkout::open(&args.dir)?;
     let unsuccessful = schedule(&selected, resumes, &checkout.code, &mut records, |piece| {
         let run = checkout.run(piece, Records::read()?.seed_to_repeat(piece), deadline)?;
         if let Some(run) = &run {
@@ -77,6 +77,7 @@ fn verify(args: &VerifyArgs, default: Vec<Piece>) -> Result<()> {
         }
         Ok(run)
     })?;
+    println!("The status on this code, including earlier runs:");
     for piece in &selected {
         println!("{:<24} {}", piece.name, records.status(piece, &checkout.code));
     }
@@ -107,7 +108,10 @@ fn schedule<'a>(
         }
         let piece = waiting.remove(0);
         let Some(record) = run(piece)? else {
-            println!("{}: not enough time left; repeat the command to continue", piece.name);
+            println!(
+                "{}: not enough time left; a full run needs {} minutes after its build",
+                piece.name, piece.minutes
+            );
             continue;
         };
         if record["result"] != records::PASSED {

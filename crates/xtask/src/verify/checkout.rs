@@ -2,7 +2,7 @@
 
 use super::histories;
 use super::pieces::{Piece, RESULT_FILE};
-use super::records::FAILED;
+use super::records::{FAILED, INCONCLUSIVE, PASSED};
 use crate::stages::cargo_command;
 use anyhow::{Context, Result, ensure};
 use procfs::process::{Process, all_processes};
@@ -27,7 +27,7 @@ pub(super) struct Checkout {
     commit: String,
     tree: PathBuf,
     logs: PathBuf,
-    _lock: File,
+    lock: File,
 }
 
 impl Checkout {
@@ -42,12 +42,16 @@ impl Checkout {
         let (tree, logs, lock) = (dir.join("tree"), dir.join("logs"), dir.join(LOCK_FILE));
         ensure!(lock.exists() || !tree.exists(), "{} was not made by verify", tree.display());
         fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
-        let lock = File::create(lock)?;
-        lock.try_lock().with_context(|| format!("another run is using {}", dir.display()))?;
+        let lock = File::options().read(true).append(true).create(true).open(lock)?;
+        lock.try_lock().with_context(|| {
+            format!("another run, or a piece that it started, is using {}", dir.display())
+        })?;
         let commit = git(".", &["rev-parse", "HEAD"])?;
         let repository = git(".", &["rev-parse", "--show-toplevel"])?;
         git(dir, &["init", "--quiet", "tree"])?;
-        git(&tree, &["fetch", "--quiet", "--update-shallow", &repository, &commit])?;
+        // Without a reference, every fetch would copy the whole history again.
+        let refspec = format!("+{commit}:refs/heads/verified");
+        git(&tree, &["fetch", "--quiet", "--update-shallow", &repository, &refspec])?;
         if git(&tree, &["rev-parse", "HEAD"]).is_ok_and(|head| head == commit) {
             // A checkout would rewrite `HEAD`, and Cargo would rebuild the binary, which includes the commit.
             git(&tree, &["read-tree", "--reset", "-u", "HEAD"])?;
@@ -55,7 +59,7 @@ impl Checkout {
             git(&tree, &["checkout", "--quiet", "--force", "--detach", &commit])?;
         }
         git(&tree, &["clean", "--quiet", "--force", "-d"])?;
-        Ok(Self { code: code_hash(&commit)?, commit, tree, logs, _lock: lock })
+        Ok(Self { code: code_hash(&commit)?, commit, tree, logs, lock })
     }
 
     /// Builds and runs a piece, and returns its record. `None` means that it does not fit before the deadline.
@@ -85,13 +89,14 @@ impl Checkout {
         let command = format!("xtask piece {name} --seed {seed} --minutes {minutes}");
         println!("{name}: running for about {minutes} minutes");
         let result_file = self.tree.join(RESULT_FILE);
-        // A piece that crashes or times out leaves this result.
-        fs::write(&result_file, json!({ "result": FAILED }).to_string())?;
+        let _may_be_absent = fs::remove_file(&result_file);
         let began = Instant::now();
-        if self.cargo(&command, &log, Some(began + PIECE_TIMEOUT))?.is_none() {
-            println!("{name}: stopped after {PIECE_TIMEOUT:?}");
-            fs::write(&result_file, json!({ "result": FAILED }).to_string())?;
-        }
+        let succeeded = self.cargo(&command, &log, Some(began + PIECE_TIMEOUT))?;
+        let written = fs::read(result_file).unwrap_or_default();
+        let result = result_of(succeeded, &written).unwrap_or_else(|error| {
+            println!("{name}: {error:#}");
+            json!({ "result": FAILED })
+        });
         let mut run = crate::bench::facts()?;
         let identity = json!({
             "piece": name,
@@ -102,7 +107,6 @@ impl Checkout {
             "seed": seed,
             "minutes": (began.elapsed().as_secs() / 6) as f64 / 10.0,
         });
-        let result: Value = serde_json::from_slice(&fs::read(result_file)?)?;
         for (field, value) in [identity, result].iter().filter_map(Value::as_object).flatten() {
             run[field] = value.clone();
         }
@@ -118,9 +122,20 @@ impl Checkout {
     fn cargo(&self, args: &str, log: &File, deadline: Option<Instant>) -> Result<Option<bool>> {
         let mut command = cargo_command(args);
         command.current_dir(&self.tree).env_remove("CARGO_TARGET_DIR").env_remove("RUSTC_WRAPPER");
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log.try_clone()?);
+        // The piece inherits the empty lock file as its input, so the lock outlives this process if the piece does.
+        command.stdin(self.lock.try_clone()?).stdout(log.try_clone()?).stderr(log.try_clone()?);
         wait(command.spawn().context("cannot start cargo")?, deadline)
     }
+}
+
+/// The result that a piece wrote, if it agrees with how the piece ended.
+fn result_of(succeeded: Option<bool>, written: &[u8]) -> Result<Value> {
+    let succeeded = succeeded.with_context(|| format!("stopped after {PIECE_TIMEOUT:?}"))?;
+    let result: Value = serde_json::from_slice(written).context("it ended without a result")?;
+    let expected: &[&str] = if succeeded { &[PASSED] } else { &[FAILED, INCONCLUSIVE] };
+    let agrees = expected.iter().any(|&expected| result["result"] == expected);
+    ensure!(agrees, "its result {} contradicts its exit status", result["result"]);
+    Ok(result)
 }
 
 /// Whether the process succeeded, or `None` if it and its descendants were stopped at the deadline.
@@ -173,7 +188,8 @@ pub(super) fn code_hash(commit: &str) -> Result<String> {
 
 fn is_code(path: &str) -> bool {
     let is_benchmark_result = path.starts_with("benches/") && path.contains(".json");
-    !(path.starts_with("docs/") || path.ends_with(".md") || is_benchmark_result)
+    let is_manual = path.starts_with("docs/") && path != "docs/layers.txt";
+    !(is_manual || path.ends_with(".md") || is_benchmark_result)
 }
 
 fn git(dir: impl AsRef<Path>, args: &[&str]) -> Result<String> {
@@ -195,10 +211,21 @@ mod tests {
 
     #[test]
     fn dependencies_and_tests_are_code_and_results_are_not() {
-        assert!(["Cargo.lock", "jepsen/known-failures.txt", ".ci/run"].into_iter().all(is_code));
+        assert!(["Cargo.lock", "docs/layers.txt", ".ci/run"].into_iter().all(is_code));
         let others =
             ["docs/reliability/runs.jsonl", "crates/s3/README.md", "benches/history.jsonl"];
         assert!(!others.into_iter().any(is_code));
+    }
+
+    #[test]
+    fn a_result_must_agree_with_the_exit_status() {
+        let (passed, skipped) = (br#"{"result":"passed"}"#, br#"{"result":"inconclusive"}"#);
+        assert_eq!(result_of(Some(true), passed).unwrap()["result"], PASSED);
+        assert_eq!(result_of(Some(false), skipped).unwrap()["result"], INCONCLUSIVE);
+        assert!(result_of(Some(false), passed).is_err());
+        assert!(result_of(None, passed).is_err());
+        assert!(result_of(Some(true), b"").is_err());
+        assert!(result_of(Some(true), b"{}").is_err());
     }
 
     #[test]

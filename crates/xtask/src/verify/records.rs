@@ -1,7 +1,7 @@
 //! The recorded runs: for each piece, those on its most recently tested code, and failures whose seeds have not passed since.
 
 use super::pieces::Piece;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::path::Path;
 use std::{fmt, fs, slice};
@@ -49,7 +49,13 @@ impl Records {
     pub(super) fn read() -> Result<Self> {
         let text = if Path::new(PATH).exists() { fs::read_to_string(PATH)? } else { String::new() };
         let runs = serde_json::Deserializer::from_str(&text).into_iter();
-        Ok(Self(runs.collect::<Result<_, _>>().context(PATH)?))
+        let runs: Vec<Value> = runs.collect::<Result<_, _>>().context(PATH)?;
+        for (number, run) in (1..).zip(&runs) {
+            for field in ["piece", "tree", "result"] {
+                ensure!(run[field].is_string(), "{PATH}: record {number} has no {field}");
+            }
+        }
+        Ok(Self(runs))
     }
 
     pub(super) fn write(&self) -> Result<()> {
