@@ -10,7 +10,7 @@ use http::Method;
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A story about one kind of trouble.
 pub(crate) struct Scenario {
@@ -68,9 +68,20 @@ const A_WHILE: Duration = Duration::from_secs(2);
 const GAP_MAX: Duration = Duration::from_secs(3);
 /// After this, a fault has been noticed by everyone.
 const SETTLED: Duration = Duration::from_secs(4);
+/// The longest extension of a round. A history that is still too short is inconclusive.
+const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn a_while() {
     tokio::time::sleep(A_WHILE).await;
+}
+
+/// Ends a round. On a slow machine the workload continues until the history has the planned number of operations.
+async fn finish(workload: Workload, recorder: &Recorder) -> Result<Duration> {
+    let began = Instant::now();
+    while !recorder.has_planned_operations() && began.elapsed() < PLAN_TIMEOUT {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    workload.stop().await
 }
 
 /// Fifty writers through both gateways, twenty rounds: exactly one 200, and 412 for all others (C3).
@@ -146,7 +157,7 @@ async fn any_one_node_may_die(ground: &Ground) -> Result<String> {
         let restart = cluster.restart(&name).await?;
         strike.healed();
         a_while().await;
-        let gap = workload.stop().await?;
+        let gap = finish(workload, &recorder).await?;
         Workload::read_all(&recorder).await?;
         recorder.judge(&ground.dir).with_context(|| format!("after {name} was killed"))?;
         ensure!(gap <= GAP_MAX, "{name} killed: no write for {gap:.2?}, {GAP_MAX:?} are allowed");
@@ -183,7 +194,7 @@ async fn a_zone_may_die(ground: &Ground) -> Result<String> {
                 .await
                 .with_context(|| format!("{zone} is down"))?;
         }
-        let gap = workload.stop().await?;
+        let gap = finish(workload, &recorder).await?;
         read_all_with_patience(&recorder).await.with_context(|| format!("{zone} is down"))?;
         for name in &names {
             cluster.restart(name).await?;
@@ -223,7 +234,7 @@ async fn all_nodes_may_die_at_once(ground: &Ground) -> Result<String> {
         strike.healed();
         a_while().await;
         ensure!(workload.succeeded() > before, "after all came back nothing succeeds");
-        workload.stop().await?;
+        finish(workload, &recorder).await?;
         Workload::read_all(&recorder).await?;
         let operations = recorder.judge(&ground.dir)?;
         facts.push(format!(
@@ -249,7 +260,7 @@ async fn a_paused_leader_serves_nothing_stale(ground: &Ground) -> Result<String>
         cluster.resume(&name)?;
         strike.healed();
         a_while().await;
-        let gap = workload.stop().await?;
+        let gap = finish(workload, &recorder).await?;
         Workload::read_all(&recorder).await?;
         let operations =
             recorder.judge(&ground.dir).with_context(|| format!("after {name} was paused"))?;
@@ -285,7 +296,7 @@ async fn ranges_split_while_voters_die(ground: &Ground) -> Result<String> {
         cluster.restart(&name).await?;
         strike.healed();
         a_while().await;
-        let gap = workload.stop().await?;
+        let gap = finish(workload, &recorder).await?;
         Workload::read_all(&recorder).await?;
         let operations =
             recorder.judge(&ground.dir).with_context(|| format!("after {name} was killed"))?;

@@ -142,6 +142,19 @@ impl Recorder {
         self.end(operation, None, action, End::ok());
     }
 
+    /// Whether as many operations have succeeded as the plan requires.
+    pub fn has_planned_operations(&self) -> bool {
+        self.told(|told| {
+            let mut ended = told.events.iter().filter(|event| event.kind == Kind::Ok);
+            let succeeded =
+                ended.clone().filter(|event| event.action.is_of_client()).count() as u64;
+            ended.all(|event| match event.action {
+                Action::Plan { operations, .. } => succeeded >= operations,
+                _ => true,
+            })
+        })
+    }
+
     /// A fault is about to strike.
     pub fn strike(&self, fault: &str, target: &str, under_load: bool) -> Strike {
         let fault =
