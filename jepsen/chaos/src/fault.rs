@@ -10,7 +10,8 @@ use anyhow::{Context, Result, ensure};
 use ashlar_host::{Random, SeededRandom};
 use ashlar_load::Call;
 use ashlar_powercut::machine::run;
-use std::fs::OpenOptions;
+use std::fs::{File, OpenOptions};
+use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -266,8 +267,7 @@ impl Atlas {
         }
         ensure!(!files.is_empty(), "there is no segment in which a bit could turn");
         for _ in 0..ROTTEN_BITS {
-            let path = &files[self.roll(files.len())];
-            let file = OpenOptions::new().read(true).write(true).open(path)?;
+            let file = &files[self.roll(files.len())];
             // what has been written lies at the beginning
             let room = (file.metadata()?.len() - ROT_FROM).min(8 << 20);
             let at = ROT_FROM + self.random.next_u64() % room;
@@ -492,13 +492,20 @@ fn is_ahead(date: &str, now: u64, seconds: u64) -> bool {
     time.is_some_and(|time| ahead(time).abs_diff(seconds) <= DATE_SECONDS_OFF_MAX)
 }
 
-fn segments(dir: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
+/// Opens the large files below `dir`. The running node may delete any of them at any time.
+fn segments(dir: &Path, files: &mut Vec<File>) -> Result<()> {
     for entry in std::fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))? {
         let path = entry?.path();
         if path.is_dir() {
             segments(&path, files)?;
-        } else if path.metadata()?.len() > 1 << 20 {
-            files.push(path);
+            continue;
+        }
+        let file = match OpenOptions::new().read(true).write(true).open(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            opened => opened.with_context(|| format!("opening {}", path.display()))?,
+        };
+        if file.metadata()?.len() > 1 << 20 {
+            files.push(file);
         }
     }
     Ok(())
@@ -507,6 +514,20 @@ fn segments(dir: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn segments_may_be_deleted_during_and_after_the_listing() {
+        let dir = tempfile::tempdir().unwrap();
+        let (segment, gone) = (dir.path().join("segment"), dir.path().join("gone"));
+        File::create(&segment).unwrap().set_len(2 << 20).unwrap();
+        // A dangling link is listed but not found, like a file that was deleted in between.
+        std::os::unix::fs::symlink("absent", gone).unwrap();
+        let mut files = Vec::new();
+        segments(dir.path(), &mut files).unwrap();
+        std::fs::remove_file(segment).unwrap();
+        assert_eq!(files.len(), 1);
+        files[0].write_all_at(&[1], ROT_FROM).unwrap();
+    }
 
     #[test]
     fn partitions_are_drawn_twice_as_often_as_any_other_fault() {
