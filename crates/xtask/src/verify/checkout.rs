@@ -211,7 +211,8 @@ mod tests {
 
     #[test]
     fn dependencies_and_tests_are_code_and_results_are_not() {
-        assert!(["Cargo.lock", "docs/layers.txt", ".ci/run"].into_iter().all(is_code));
+        let code = ["Cargo.lock", "jepsen/known-failures.txt", "docs/layers.txt", ".ci/run"];
+        assert!(code.into_iter().all(is_code));
         let others =
             ["docs/reliability/runs.jsonl", "crates/s3/README.md", "benches/history.jsonl"];
         assert!(!others.into_iter().any(is_code));
