@@ -171,8 +171,7 @@ fn drains(map: &ClusterMap, disk: DiskId) -> bool {
 
 /// Refusals for the disks that are still online.
 fn served(statuses: &Statuses, disks: &BTreeSet<DiskId>) -> Vec<String> {
-    let is_served = |disk: &&DiskId| statuses.0.get(disk).is_some_and(|status| !status.out);
-    let served = disks.iter().filter(is_served);
+    let served = disks.iter().filter(|disk| statuses.is_online(**disk));
     served.map(|disk| format!("disk {disk} is still online: drain it instead")).collect()
 }
 
@@ -181,13 +180,11 @@ fn served(statuses: &Statuses, disks: &BTreeSet<DiskId>) -> Vec<String> {
 fn expected(statuses: &Statuses, said: &Observed, disks: &BTreeSet<DiskId>) -> Vec<String> {
     let mut expected = Vec::new();
     for disk in disks {
-        let status = statuses.0.get(disk);
-        let is_served = status.is_some_and(|status| !status.out);
-        if status.is_some_and(|status| status.opening) {
+        if statuses.0.get(disk).is_some_and(|status| status.opening) {
             expected.push(format!(
                 "disk {disk} is still being opened by its node: wait for that to finish, or detach the disk"
             ));
-        } else if said.lately.contains(disk) && !is_served {
+        } else if said.lately.contains(disk) && !statuses.is_online(*disk) {
             let minutes = GONE_AFTER.as_secs() / 60;
             expected.push(format!(
                 "disk {disk} was online less than {minutes} minutes ago and may come back: retry when it has been offline for {minutes} minutes"
@@ -293,6 +290,10 @@ impl Statuses {
         Self(by_id.collect())
     }
 
+    fn is_online(&self, disk: DiskId) -> bool {
+        self.0.get(&disk).is_some_and(|status| !status.out)
+    }
+
     /// Whether slots may move to a disk.
     fn takes(&self, disk: DiskId) -> bool {
         self.0.get(&disk).is_some_and(|status| status.writable && move_budget(status) > 0)
@@ -325,13 +326,19 @@ fn forecast(
         Planner::new(map, &said.devices).with_sizes(&said.sizes).drain_forecast(&together, &takes);
     verdict.slots = disks.iter().map(|&disk| slots_on(map, disk) as u64).sum();
     verdict.bytes = disks.iter().map(|&disk| statuses.shard_bytes(disk)).sum();
-    verdict.refusals.extend(dangers(&found));
+    let is_used = |disk: &&Disk| disk.state == DiskState::Healthy && !together.contains(&disk.id);
+    let staying: Vec<&Disk> = map.disks.values().filter(is_used).collect();
+    let advice = match staying.iter().filter(|disk| !statuses.is_online(disk.id)).count() {
+        0 => "add disks first".to_owned(),
+        1 => "bring the unavailable disk back, or add disks first".to_owned(),
+        count => format!("bring the {count} unavailable disks back, or add disks first"),
+    };
+    verdict.refusals.extend(dangers(&found, &advice));
     let taken = taken(statuses, &said.sizes, &together, &found);
-    verdict.refusals.extend(space_refusals(map, statuses, &taken));
+    verdict.refusals.extend(space_refusals(map, statuses, &taken, &advice));
     verdict.seconds =
         taken.iter().map(|(to, bytes)| statuses.seconds(*to, *bytes)).max().unwrap_or(0);
-    let is_used = |disk: &&Disk| disk.state == DiskState::Healthy && !together.contains(&disk.id);
-    for disk in map.disks.values().filter(is_used).filter(|disk| !takes(disk.id)) {
+    for disk in staying.iter().filter(|disk| !takes(disk.id)) {
         verdict.remarks.push(format!(
             "disk {} of {} will receive no data: it is unreachable, read-only or nearly full",
             disk.id, disk.node
@@ -346,18 +353,18 @@ fn forecast(
     }
 }
 
-fn dangers(found: &DrainForecast) -> Vec<String> {
+fn dangers(found: &DrainForecast, advice: &str) -> Vec<String> {
     let mut dangers = Vec::new();
     if !found.stuck.is_empty() {
         dangers.push(format!(
-            "{} slots have no destination disk outside their placement group: add disks first",
+            "{} slots have no destination disk outside their placement group: {advice}",
             found.stuck.len()
         ));
     }
     for (risks, domain) in [(found.node_risks, "node"), (found.zone_risks, "zone")] {
         if risks > 0 {
             dangers.push(format!(
-                "{risks} placement groups would no longer survive the loss of any {domain}: add disks first"
+                "{risks} placement groups would no longer survive the loss of any {domain}: {advice}"
             ));
         }
     }
@@ -392,13 +399,14 @@ fn space_refusals(
     map: &ClusterMap,
     statuses: &Statuses,
     taken: &BTreeMap<DiskId, u64>,
+    advice: &str,
 ) -> Vec<String> {
     let is_narrow = |(&to, &needed): (&DiskId, &u64)| {
         let node = map.disks.get(&to)?.node;
         let free = move_budget(statuses.0.get(&to)?);
         (needed > free).then(|| {
             format!(
-                "disk {to} of {node} would receive {needed} bytes but has only {free} bytes free: add disks first"
+                "disk {to} of {node} would receive {needed} bytes but has only {free} bytes free: {advice}"
             )
         })
     };

@@ -8,8 +8,9 @@ use super::{ChangeDisks, DiskStep, DisksChange, GONE_AFTER, Observed, shared_dev
 use crate::data::audit::{AuditReport, Auditor};
 use ashlar_client::{Client, Failure};
 use ashlar_placement::{Devices, SlotSizes};
-use ashlar_types::{ClusterMap, DiskId, DiskState, RootOp, RootRefusal};
+use ashlar_types::{ClusterMap, DiskId, DiskState, Role, RootOp, RootRefusal};
 use ashlar_wire::proto::PingReply;
+use std::collections::BTreeMap;
 
 /// While slots move, the map can change before a command based on it arrives. Moves start in bursts
 /// (`moves`), so a retry can succeed.
@@ -103,7 +104,7 @@ pub async fn change_disks(
 }
 
 /// Declares disks dead. The root rejects a command based on a stale map, and pinging the nodes
-/// takes up to a second. Each attempt therefore validates the same replies against the newest map.
+/// takes up to two seconds. Each attempt therefore validates the same replies against the newest map.
 async fn lose(
     cluster: &impl Cluster,
     said: &Observed,
@@ -210,13 +211,24 @@ async fn ask(cluster: &impl Cluster, map: &ClusterMap, step: DiskStep) -> Observ
     let lately = map.disks.keys().copied().filter(is_lately).collect();
     let sizes =
         if step == DiskStep::Drain { cluster.slot_sizes(map).await } else { SlotSizes::default() };
-    Observed {
-        answers: cluster.ping_nodes(map).await,
-        report,
-        lately,
-        sizes,
-        devices: cluster.devices(),
+    let answers = match step {
+        DiskStep::Drain | DiskStep::Lose | DiskStep::LoseAnyway => replies(cluster, map).await,
+        DiskStep::Undrain | DiskStep::Remove => cluster.ping_nodes(map).await,
+    };
+    Observed { answers, report, lately, sizes, devices: cluster.devices() }
+}
+
+/// The replies of the data nodes. As in the client's health tracking, a node counts as unreachable
+/// only after two lost pings: a stall of this process loses the pings to all nodes at once.
+async fn replies(cluster: &impl Cluster, map: &ClusterMap) -> Vec<PingReply> {
+    let by_node = |reply: PingReply| (reply.node, reply);
+    let mut replies: BTreeMap<_, _> =
+        cluster.ping_nodes(map).await.into_iter().map(by_node).collect();
+    let mut data_nodes = map.nodes.values().filter(|node| node.roles.contains(&Role::Data));
+    if data_nodes.any(|node| !replies.contains_key(&node.id.0)) {
+        replies.extend(cluster.ping_nodes(map).await.into_iter().map(by_node));
     }
+    replies.into_values().collect()
 }
 
 async fn set_all(cluster: &impl Cluster, disks: &[DiskId], state: DiskState) -> Sent {
@@ -271,9 +283,9 @@ mod tests {
     use super::*;
     use crate::fixture;
     use crate::ops::disk_change::tests::{answers, cluster};
-    use ashlar_types::RootRefusal;
+    use ashlar_types::{NodeId, RootRefusal};
     use parking_lot::Mutex;
-    use std::collections::{BTreeMap, VecDeque};
+    use std::collections::VecDeque;
 
     /// The scripted outcome of a command.
     #[derive(Debug, Clone, Copy)]
@@ -294,11 +306,18 @@ mod tests {
     };
 
     /// A root that gives its commands these outcomes in order, and applies all later ones.
-    struct Scripted(Mutex<(ClusterMap, VecDeque<Fate>)>);
+    /// The second field lists the nodes that miss each of the next rounds of pings.
+    struct Scripted(Mutex<(ClusterMap, VecDeque<Fate>)>, Mutex<VecDeque<Vec<u64>>>);
 
     impl Scripted {
         fn new(map: ClusterMap, fates: &[Fate]) -> Self {
-            Self(Mutex::new((map, fates.iter().copied().collect())))
+            Self(Mutex::new((map, fates.iter().copied().collect())), Mutex::default())
+        }
+
+        fn with_lost_pings(rounds: &[&[u64]]) -> Self {
+            let cluster = Self::new(six(), &[]);
+            cluster.1.lock().extend(rounds.iter().map(|nodes| nodes.to_vec()));
+            cluster
         }
 
         fn with<T>(&self, look: impl FnOnce(&mut ClusterMap, &mut VecDeque<Fate>) -> T) -> T {
@@ -344,9 +363,13 @@ mod tests {
         /// Meanwhile a slot begins to move. The disks 10 and 30 are away.
         async fn ping_nodes(&self, map: &ClusterMap) -> Vec<PingReply> {
             self.with(|map, _| map.epoch = map.epoch.next());
-            let mut seen = map.clone();
-            seen.disks.retain(|disk, _| ![10, 30].contains(&disk.0));
-            answers(&seen, 0, 1 << 40)
+            let lost = self.1.lock().pop_front().unwrap_or_default();
+            let reply = |node: &NodeId| {
+                let mut seen = map.clone();
+                seen.disks.retain(|id, disk| disk.node == *node && ![10, 30].contains(&id.0));
+                PingReply { node: node.0, ..answers(&seen, 0, 1 << 40).remove(0) }
+            };
+            map.nodes.keys().filter(|node| !lost.contains(&node.0)).map(reply).collect()
         }
 
         async fn last_audit(&self) -> Option<AuditReport> {
@@ -458,6 +481,34 @@ mod tests {
         let told = asked(&Scripted::new(six(), &fates), &[10, 30, 50], DiskStep::Drain).await;
         assert_eq!((told.changed, told.unknown), (ids(&[10]), ids(&[30])));
         assert!(!told.refusals.is_empty() && !told.done);
+    }
+
+    const ALL_NODES: &[u64] = &[1, 2, 3, 4, 5, 6];
+
+    #[tokio::test]
+    async fn one_lost_ping_per_node_does_not_refuse_or_cancel_a_drain() {
+        let rounds: [&[&[u64]]; 3] = [&[ALL_NODES], &[&[], ALL_NODES], &[&[1, 2, 3], &[4, 5, 6]]];
+        for rounds in rounds {
+            let cluster = Scripted::with_lost_pings(rounds);
+            let result = asked(&cluster, &[10, 11], DiskStep::Drain).await;
+            assert!(result.done, "{rounds:?}: {result:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_drain_that_is_refused_while_nodes_are_unreachable_says_so() {
+        let cluster = Scripted::with_lost_pings(&[ALL_NODES, ALL_NODES]);
+        let result = asked(&cluster, &[10, 11], DiskStep::Drain).await;
+        assert!(!result.done && result.refusals[0].contains("10 unavailable disks"), "{result:?}");
+    }
+
+    #[tokio::test]
+    async fn a_disk_is_not_declared_dead_after_one_lost_ping() {
+        for step in [DiskStep::Lose, DiskStep::LoseAnyway] {
+            let result = asked(&Scripted::with_lost_pings(&[&[2]]), &[20], step).await;
+            assert!(!result.done && result.refusals[0].contains("still online"), "{result:?}");
+            assert!(asked(&Scripted::with_lost_pings(&[&[2], &[2]]), &[20], step).await.done);
+        }
     }
 
     #[tokio::test]
