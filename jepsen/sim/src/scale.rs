@@ -50,6 +50,9 @@ pub(crate) struct ScaleArgs {
     /// Then lose one node, add a tenth of the nodes, and measure the writes again.
     #[arg(long, requires = "buckets")]
     replace: bool,
+    /// Print all counters after each sample with writes.
+    #[arg(long, requires = "buckets")]
+    counters: bool,
 }
 
 /// One measurement of one cluster.
@@ -124,7 +127,7 @@ async fn measure(nodes: u8, args: &ScaleArgs, counters: &Counters) -> Result<Vec
     ];
     figures.extend(idle(&cluster, counters, args).await?);
     if !buckets.is_empty() {
-        let write = || Box::pin(writes::measure(&cluster, counters, &buckets, args.seconds));
+        let write = || Box::pin(writes::measure(&cluster, counters, &buckets, args));
         figures.extend(write().await?);
         if args.replace {
             let began = tokio::time::Instant::now();

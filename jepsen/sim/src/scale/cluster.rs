@@ -156,6 +156,19 @@ impl Cluster {
         Ok(())
     }
 
+    /// The number of pairs of nodes that share a data range, and therefore exchange heartbeats.
+    pub(super) async fn node_pairs(&self) -> Result<usize> {
+        let mut pairs = BTreeSet::new();
+        let ranges = self.client.ranges_now().await?;
+        for range in ranges.iter().filter(|range| range.id != RangeId::ROOT) {
+            for &node in &range.voters {
+                let later = range.voters.iter().filter(|&&other| other > node);
+                pairs.extend(later.map(|&other| (node, other)));
+            }
+        }
+        Ok(pairs.len())
+    }
+
     /// Each machine's traffic since the last call.
     pub(super) fn take_traffic(&self) -> Vec<Traffic> {
         let mut traffic = self.world.fabric().take_traffic();

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A counter's name and its `service` label.
+/// A counter's name and its `service` or `worker` label.
 type Series = (String, Option<String>);
 
 #[derive(Clone, Default)]
@@ -26,11 +26,23 @@ impl Counters {
 
     /// The count since the last reset, over all other labels.
     pub(super) fn sum(&self, name: &str, service: Option<&str>) -> u64 {
-        self.series(name, service).load(Ordering::Relaxed)
+        let is_wanted = |(found, label): &Series| {
+            found == name && (service.is_none() || label.as_deref() == service)
+        };
+        self.counts().into_iter().filter(|(series, _)| is_wanted(series)).map(|(_, n)| n).sum()
     }
 
-    fn series(&self, name: &str, service: Option<&str>) -> Arc<AtomicU64> {
-        self.0.lock().entry((name.to_owned(), service.map(str::to_owned))).or_default().clone()
+    /// Prints every counter that has changed since the last reset.
+    pub(super) fn print(&self, title: &str, scale: impl Fn(u64) -> f64) {
+        println!("{title}");
+        for ((name, label), count) in self.counts().into_iter().filter(|(_, count)| *count > 0) {
+            println!("{:>12.2}  {name} {}", scale(count), label.unwrap_or_default());
+        }
+    }
+
+    fn counts(&self) -> Vec<(Series, u64)> {
+        let all = self.0.lock();
+        all.iter().map(|(series, count)| (series.clone(), count.load(Ordering::Relaxed))).collect()
     }
 }
 
@@ -42,8 +54,9 @@ impl Recorder for Counters {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        let service = key.labels().find(|label| label.key() == "service");
-        Counter::from_arc(self.series(key.name(), service.map(|label| label.value())))
+        let label = key.labels().find(|label| matches!(label.key(), "service" | "worker"));
+        let series = (key.name().to_owned(), label.map(|label| label.value().to_owned()));
+        Counter::from_arc(self.0.lock().entry(series).or_default().clone())
     }
 
     fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {

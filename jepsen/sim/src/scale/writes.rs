@@ -1,8 +1,8 @@
 //! Measures a cluster with many buckets while every gateway writes at the same low rate.
 
-use super::Figure;
 use super::cluster::{Cluster, SEED};
 use super::counters::Counters;
+use super::{Figure, ScaleArgs};
 use crate::client::body;
 use crate::invariants::c15::setup;
 use crate::invariants::c15::state::Side;
@@ -34,7 +34,7 @@ pub(super) async fn measure(
     cluster: &Cluster,
     counters: &Counters,
     buckets: &[Side],
-    seconds: u16,
+    args: &ScaleArgs,
 ) -> Result<Vec<Figure>> {
     let world = &cluster.world;
     let running: Vec<usize> = (0..world.count()).filter(|&it| world.door(it).is_some()).collect();
@@ -49,14 +49,17 @@ pub(super) async fn measure(
     counters.reset();
     cluster.take_traffic();
     let (began, synced) = (tokio::time::Instant::now(), syncs());
-    write_for("sample", seconds).await?;
+    write_for("sample", args.seconds).await?;
     let traffic = cluster.take_traffic();
     let root = traffic[cluster.root_leader()?];
     let rate = |count: u64| count as f64 / began.elapsed().as_secs_f64();
     let per_node = |count| rate(count) / running.len() as f64;
     let mean = |of: fn(&Traffic) -> u64| per_node(traffic.iter().map(of).sum());
     let calls = |service| per_node(counters.sum("ashlar_rpc_sent_total", Some(service)));
-    Ok(vec![
+    if args.counters {
+        counters.print(&format!("{} writing nodes, per node and second:", running.len()), per_node);
+    }
+    let mut figures = vec![
         Figure::new("Writing nodes", running.len() as f64),
         Figure::per_node("  Mean node, messages/s", mean(|node| node.messages)),
         Figure::per_node("  Mean node, bytes/s", mean(|node| node.bytes)),
@@ -66,7 +69,11 @@ pub(super) async fn measure(
         Figure::new("  Root leader's node, messages/s", rate(root.messages)),
         Figure::new("  Root leader's node, bytes/s", rate(root.bytes)),
         Figure::new("  Root reads/s", rate(counters.sum("ashlar_root_reads_total", None))),
-    ])
+    ];
+    // This asks the root, so it comes after the rates.
+    let pairs = cluster.node_pairs().await?;
+    figures.push(Figure::new("  Pairs of nodes that share a data range", pairs as f64));
+    Ok(figures)
 }
 
 async fn write(buckets: &[Side], gateway: usize, prefix: String, seconds: u16) -> Result<()> {
