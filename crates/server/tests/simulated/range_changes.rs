@@ -1,7 +1,7 @@
-//! A split or merge reaches the root's directory although its leader fails directly after applying it.
+//! Splits and merges survive the failure of their leader, and merges leave the metadata reserve unused.
 
 use crate::cluster::{Cluster, put, sleep_ms, until};
-use ashlar_types::{Content, KeyPoint, RangeId, TENANT_VERSIONS};
+use ashlar_types::{Content, KeyPoint, RangeId, SCALE_VERSIONS, TENANT_VERSIONS};
 
 const LEFT: RangeId = RangeId(1);
 
@@ -50,4 +50,33 @@ async fn l1_a_new_leader_reports_the_merge_of_its_predecessor() {
     kill_leader_at(&mut cluster, None).await;
     until_ranges(&cluster, 1).await;
     put(cluster.client(), &at, Content::default(), None).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_with_objects_does_not_merge_while_a_node_is_below_its_reserve() {
+    let cluster = Cluster::start_configured(1, None, |config| {
+        config.meta.merge_empty_after_seconds = 5;
+        config.meta.reserve_bytes = 64 << 20;
+    })
+    .await;
+    let (client, machine) = (cluster.client(), &cluster.machines[0]);
+    client.await_versions(SCALE_VERSIONS).await.unwrap();
+    let at = KeyPoint::new(cluster.create_bucket("bucket").await, "m");
+    put(client, &at, Content::default(), None).await.unwrap();
+
+    // The other two voters have space, so the ranges still accept every command.
+    let usage = machine.host().disk.usage(&machine.config.dir).unwrap();
+    machine.hardware.disk().set_capacity(Some(usage.total_bytes - usage.free_bytes + (40 << 20)));
+    until("the node is below its reserve", async || {
+        client.leaders_now().await.values().any(|node| node.is_short_of_room)
+    })
+    .await;
+    client.begin_split(&at).await.unwrap();
+    until_ranges(&cluster, 2).await;
+    sleep_ms(30_000).await;
+    let ranges = client.ranges_now().await.unwrap();
+    assert_eq!(ranges.iter().filter(|range| !range.voters.is_empty()).count(), 2, "{ranges:?}");
+
+    machine.hardware.disk().set_capacity(None);
+    until_ranges(&cluster, 1).await;
 }
