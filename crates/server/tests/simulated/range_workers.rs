@@ -160,8 +160,8 @@ async fn lifecycle_covers_both_sides_of_a_split_before_its_cursor() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_continues_re_encoding_before_the_next_cycle() {
-    let scanned = ScannedItems::default();
-    let _guard = metrics::set_default_local_recorder(&scanned);
+    let counters = WorkerCounters::default();
+    let _guard = metrics::set_default_local_recorder(&counters);
     let mut cluster = Cluster::start(1, None).await;
     let objects =
         Objects::create(&cluster, 6, usize::try_from(SMALL_EXTENT_BYTES_MAX).unwrap() + 1).await;
@@ -172,7 +172,7 @@ async fn a_new_leader_continues_re_encoding_before_the_next_cycle() {
     let wish = Some(ProfileWish { profile: Some(profile), dry_run: false, accept: true });
     let asked = AskProfile { bucket: objects.bucket.name.clone(), wish };
     bucket_profile::ask(&objects.client, &asked).await.unwrap();
-    until("the work is counted", async || scanned.count() > 0).await;
+    until("the work is counted", async || counters.scanned_items() > 0).await;
     let killed = leader(&cluster).unwrap().0;
     cluster.machines[killed].kill().await;
     cluster.machines[killed].boot().await;
@@ -215,6 +215,31 @@ async fn lifecycle_runs_while_other_buckets_are_being_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn paused_lifecycle_does_not_poll_a_due_range_and_scans_it_when_resumed() {
+    let counters = WorkerCounters::default();
+    let _guard = metrics::set_default_local_recorder(&counters);
+    let cluster = cluster_with_short_cycles().await;
+    let objects = Objects::create(&cluster, 1, 1).await;
+    objects.client.pause_work(WorkKind::Lifecycle, None, false).await.unwrap();
+    objects.expire(Due::Days(1), 96_000).await;
+    // The sessions of the restarted nodes end first.
+    sleep_ms(30_000).await;
+    let before = counters.lifecycle_visits();
+    assert!(before > 0);
+
+    // Polling would visit the range in each of these ten rounds. An unrelated log entry also causes a visit.
+    sleep_ms(40_000).await;
+    let visits = counters.lifecycle_visits() - before;
+    assert!(visits <= 2, "{visits} visits during the pause");
+    assert_eq!(objects.near(0).await.len(), 1);
+
+    // Neither the range nor the rules change, so only the end of the pause can cause the scan.
+    objects.client.resume_work(WorkKind::Lifecycle).await.unwrap();
+    sleep_ms(12_000).await;
+    assert!(objects.near(0).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn ranges_without_work_get_no_log_entries() {
     let cluster = cluster_with_short_cycles().await;
     let objects = Objects::create(&cluster, OBJECTS, 1).await;
@@ -233,8 +258,8 @@ async fn ranges_without_work_get_no_log_entries() {
 #[tokio::test(start_paused = true)]
 async fn g1_writes_and_a_failover_cause_no_scan_until_something_is_due() {
     for count in [20, 200] {
-        let scanned = ScannedItems::default();
-        let _guard = metrics::set_default_local_recorder(&scanned);
+        let counters = WorkerCounters::default();
+        let _guard = metrics::set_default_local_recorder(&counters);
         let mut cluster = cluster_with_short_cycles().await;
         let objects = Objects::create(&cluster, count, 1).await;
         let mut rule = Rule { enabled: true, expiration: Some(Due::Days(1)), ..Rule::default() };
@@ -243,7 +268,7 @@ async fn g1_writes_and_a_failover_cause_no_scan_until_something_is_due() {
         let change = SettingChange::Put(BucketSetting::Lifecycle(rules));
         objects.client.change_bucket_setting(&objects.bucket, change).await.unwrap();
         sleep_ms(20_000).await;
-        let first_scans = scanned.count();
+        let first_scans = counters.scanned_items();
         assert!(first_scans > u64::from(count));
 
         for number in 0..10 {
@@ -254,7 +279,7 @@ async fn g1_writes_and_a_failover_cause_no_scan_until_something_is_due() {
         cluster.machines[index].kill().await;
         cluster.machines[index].boot().await;
         sleep_ms(15_000).await;
-        assert_eq!(scanned.count(), first_scans);
+        assert_eq!(counters.scanned_items(), first_scans);
 
         objects.put(0, 11).await;
         until("it expires", async || objects.near(0).await.len() == count as usize - 1).await;
@@ -263,8 +288,8 @@ async fn g1_writes_and_a_failover_cause_no_scan_until_something_is_due() {
 
 #[tokio::test(start_paused = true)]
 async fn g1_writes_that_leave_no_work_cause_one_scan_per_cycle() {
-    let scanned = ScannedItems::default();
-    let _guard = metrics::set_default_local_recorder(&scanned);
+    let counters = WorkerCounters::default();
+    let _guard = metrics::set_default_local_recorder(&counters);
     let cluster =
         Cluster::start_configured(1, None, |config| config.meta.inline_up_to_bytes = 512).await;
     let objects = Objects::create(&cluster, 100, 1).await;
@@ -275,20 +300,27 @@ async fn g1_writes_that_leave_no_work_cause_one_scan_per_cycle() {
         objects.put(0, 1).await;
         sleep_ms(40_000).await;
     }
-    assert!((1..=100).contains(&scanned.count()), "{}", scanned.count());
+    assert!((1..=100).contains(&counters.scanned_items()), "{}", counters.scanned_items());
 }
 
-/// Sums `ashlar_scanned_items_total` over all nodes, which run on the test's thread.
+/// Sums counters over all nodes, which run on the test's thread.
 #[derive(Default)]
-struct ScannedItems(Arc<AtomicU64>);
+struct WorkerCounters {
+    scanned_items: Arc<AtomicU64>,
+    lifecycle_visits: Arc<AtomicU64>,
+}
 
-impl ScannedItems {
-    fn count(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+impl WorkerCounters {
+    fn scanned_items(&self) -> u64 {
+        self.scanned_items.load(Ordering::Relaxed)
+    }
+
+    fn lifecycle_visits(&self) -> u64 {
+        self.lifecycle_visits.load(Ordering::Relaxed)
     }
 }
 
-impl metrics::Recorder for ScannedItems {
+impl metrics::Recorder for WorkerCounters {
     fn describe_counter(
         &self,
         _: metrics::KeyName,
@@ -314,8 +346,12 @@ impl metrics::Recorder for ScannedItems {
     }
 
     fn register_counter(&self, key: &metrics::Key, _: &metrics::Metadata<'_>) -> metrics::Counter {
+        let is_lifecycle = key.labels().any(|label| label.value() == "lifecycle");
         match key.name() {
-            "ashlar_scanned_items_total" => metrics::Counter::from_arc(self.0.clone()),
+            "ashlar_scanned_items_total" => metrics::Counter::from_arc(self.scanned_items.clone()),
+            "ashlar_worker_range_visits_total" if is_lifecycle => {
+                metrics::Counter::from_arc(self.lifecycle_visits.clone())
+            }
             _ => metrics::Counter::noop(),
         }
     }
