@@ -18,6 +18,7 @@ mod proxy;
 mod quotas;
 mod range_changes;
 mod range_workers;
+mod rebalance;
 mod recover;
 mod rejoin;
 mod revocations;
