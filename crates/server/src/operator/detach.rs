@@ -64,7 +64,10 @@ pub(super) async fn refusals(
         }
         let has_replicas = directory.ranges.iter().any(|one| one.range.voters.contains(&node));
         let Some(owner) = map.nodes.get(&node) else { continue };
+        let missed_ping = pings.iter().all(|ping| ping.node != node.0);
         refusals.push(match client.metadata_copies(owner).await {
+            // The node runs, but the checks above could not see its disk.
+            Some(_) if missed_ping && state.is_read() => format!("{node} did not report the state of disk {id}: {IN_PROGRESS}"),
             None if state == DiskState::Dead || !has_replicas => continue,
             None => format!("disk {id} may hold metadata, and {node} does not respond: {NO_RESPONSE}"),
             Some(copies) if copies.is_old_release && has_replicas && state != DiskState::Dead => format!("disk {id} may hold metadata, which the release on {node} cannot move: upgrade that node first"),

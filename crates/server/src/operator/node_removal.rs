@@ -150,31 +150,44 @@ pub(super) async fn strike_off(member: &Member, disks: Vec<DiskId>) -> Result<Ve
 }
 
 /// Why a replacement or a node removal must keep one of these disks. A dead disk may have shards that its rebuild skipped,
-/// and cannot return once it is removed (O2).
+/// and cannot return once it is removed (O2). So may a disk that has returned, if its node is now unreachable.
 pub(super) async fn needed_dead_disk(member: &Member, disks: &[DiskId]) -> Result<Option<String>> {
-    Ok(objects_at_risk(member, disks).await?.map(|(id, count)| format!("{count} objects are unreachable and may need the dead disk {id}: bring the missing disks back, or give this one up with `ashlar disk remove {id}`")))
+    Ok(objects_at_risk(member, disks).await?.map(|(id, state, count)| format!("{count} objects are unreachable and may need the {state} disk {id}: bring the missing disks back, or give this one up with `ashlar disk remove {id}`")))
 }
 
 /// What to tell an operator who asks for the removal of this disk, if that may lose objects.
 pub async fn removal_warning(member: &Member, disk: DiskId) -> Option<String> {
     match Box::pin(objects_at_risk(member, &[disk])).await {
-        Ok(found) => found.map(|(_, count)| format!("{count} objects are unreachable and may need this disk. A removed disk cannot return, so they may be lost permanently")),
+        Ok(found) => found.map(|(_, _, count)| format!("{count} objects are unreachable and may need this disk. A removed disk cannot return, so they may be lost permanently")),
         Err(error) => Some(format!("cannot tell whether unreachable objects need this disk: {error:#}")),
     }
 }
 
-/// The first dead one of these disks, and the number of unreachable objects, unless there are none.
-async fn objects_at_risk(member: &Member, disks: &[DiskId]) -> Result<Option<(DiskId, u64)>> {
-    let map = member.overview().await?.map;
-    let is_dead = |id: &&DiskId| map.disks.get(*id).is_some_and(|it| it.state == DiskState::Dead);
-    let Some(&id) = disks.iter().find(is_dead) else { return Ok(None) };
+/// The first dead or offline one of these disks, which of the two it is, and the number of unreachable objects, unless there
+/// are none.
+async fn objects_at_risk(
+    member: &Member,
+    disks: &[DiskId],
+) -> Result<Option<(DiskId, &'static str, u64)>> {
+    let overview = member.overview().await?;
+    let absent = |&id: &DiskId| {
+        let disk = overview.map.disks.get(&id)?;
+        match disk.state {
+            DiskState::Dead => Some((id, "dead")),
+            DiskState::Suspect | DiskState::Draining => {
+                overview.answer_of(disk.node).is_none().then_some((id, "offline"))
+            }
+            DiskState::Healthy | DiskState::Removed => None,
+        }
+    };
+    let Some((id, state)) = disks.iter().find_map(absent) else { return Ok(None) };
     // Callers retry for as long as the disk is needed, so a recent audit may refuse. Only a new one may allow.
     let recent = member.audit(REFUSAL_AGE_MAX).await?;
     let mut count = recent.durability.unreachable().objects;
     if count == 0 && recent.age_ms > 0 {
         count = member.audit(Duration::ZERO).await?.durability.unreachable().objects;
     }
-    Ok((count > 0).then_some((id, count)))
+    Ok((count > 0).then_some((id, state, count)))
 }
 
 impl InTheWay {

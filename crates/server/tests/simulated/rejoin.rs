@@ -222,6 +222,13 @@ async fn o2_returned_disks_stay_until_their_shards_are_salvaged() {
     let refusals = test.remove(&dead).await;
     assert!(refusals.contains("has returned"), "{refusals}");
 
+    // A disk whose node does not answer a ping is needed just as much.
+    proxy.refused.lock().push((1, "Data/Ping", tonic::Code::Internal));
+    let refusals = test.remove(&dead[1..2]).await;
+    assert!(refusals.contains("did not report the state"), "{refusals}");
+    let warning = node_removal::removal_warning(&test.member(), dead[1]).await.unwrap();
+    assert!(warning.contains("12 objects are unreachable"), "{warning}");
+
     proxy.refused.lock().clear();
     until("the disks are removed", async || {
         sleep_ms(1000).await;
