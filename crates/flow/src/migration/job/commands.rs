@@ -24,7 +24,8 @@ impl Migrations {
         self.command(|job| {
             match job.phase {
                 Phase::Copying => {
-                    job.switched_ms = Some(self.host.clock.wall_ms());
+                    // This is compared with the dates of the source's objects, so one wrong clock must not set it.
+                    job.switched_ms = Some(self.client.write_time_ms());
                     job.enter(Phase::Switching);
                 }
                 Phase::Switching | Phase::Switched | Phase::Verifying | Phase::Finishing => {}
