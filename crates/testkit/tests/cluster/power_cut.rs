@@ -7,7 +7,7 @@
 //!
 //! The last tests prove that these could fail: disks whose syncs are lies must make the same comparison find losses.
 
-use crate::common::{BUCKET, Ledger, client_of};
+use crate::common::{BUCKET, Ledger, Progress, client_of};
 use ashlar_host::CutStyle;
 use ashlar_load::{Client, Content};
 use ashlar_testkit::{Lie, TestCluster};
@@ -18,7 +18,7 @@ const LENGTHS: [u64; 6] = [0, 1, 4 << 10, 40 << 10, 300 << 10, 3 << 20];
 const OBJECTS_A_ROUND: usize = 60;
 /// Writers that are caught by the cut.
 const WRITERS: usize = 4;
-/// Long enough that each of them has had answers.
+/// They write for at least this long.
 const LIVE_WRITES: Duration = Duration::from_millis(500);
 /// The contract: from the last boot of all to serving.
 const SERVING_WITHIN: Duration = Duration::from_secs(10);
@@ -45,15 +45,21 @@ async fn write_round(client: &Client, ledger: &mut Ledger, round: u64) {
 
 /// The power fails while writers write; gives back what they know.
 async fn cut_under_load(cluster: &mut TestCluster, style: CutStyle, round: u64) -> Ledger {
-    let client = client_of(cluster);
+    let (client, progress) = (client_of(cluster), Progress::default());
     let writers: Vec<_> = (0..WRITERS)
         .map(|writer| {
             let prefix = format!("live-{round}/{writer}");
             let lengths = vec![1000, 40 << 10, 300 << 10];
-            tokio::spawn(Ledger::put_until_the_end(client.clone(), prefix, lengths))
+            tokio::spawn(Ledger::put_until_the_end(
+                client.clone(),
+                prefix,
+                lengths,
+                progress.clone(),
+            ))
         })
         .collect();
     tokio::time::sleep(LIVE_WRITES).await;
+    progress.until_more_than(WRITERS).await;
     cluster.power_off(style).await.unwrap();
     let mut known = Ledger::default();
     for writer in writers {

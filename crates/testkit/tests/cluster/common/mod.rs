@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
 
 pub(crate) const BUCKET: &str = "objects";
 
@@ -54,6 +55,18 @@ pub(crate) struct Begun {
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     keys: BTreeMap<String, Expected>,
+}
+
+/// The number of acknowledged writes of several writers.
+#[derive(Clone, Default)]
+pub(crate) struct Progress(watch::Sender<usize>);
+
+impl Progress {
+    pub(crate) async fn until_more_than(&self, writes: usize) {
+        let mut count = self.0.subscribe();
+        let reached = count.wait_for(|count| *count > writes);
+        tokio::time::timeout(Duration::from_secs(30), reached).await.unwrap().unwrap();
+    }
 }
 
 impl Ledger {
@@ -140,11 +153,12 @@ impl Ledger {
         self.keys.values().filter(|known| matches!(known, Expected::Content(..))).count()
     }
 
-    /// Writes new keys under `prefix`, one after another, until no gateway answers.
+    /// Writes new keys under `prefix`, one after another, until no gateway answers. Counts its successes in `progress`.
     pub(crate) async fn put_until_the_end(
         client: Client,
         prefix: String,
         lengths: Vec<u64>,
+        progress: Progress,
     ) -> Self {
         let mut ledger = Self::default();
         for (number, len) in lengths.iter().copied().cycle().enumerate() {
@@ -154,6 +168,7 @@ impl Ledger {
             let (expected, goes_on) = match client.send(call).await {
                 Ok(answer) if answer.status.is_success() => {
                     let etag = answer.header("etag").unwrap().to_owned();
+                    progress.0.send_modify(|count| *count += 1);
                     (Expected::Content(content, etag), true)
                 }
                 Ok(answer) if answer.outcome() == Outcome::NotApplied => (Expected::Gone, true),

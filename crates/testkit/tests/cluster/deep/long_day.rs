@@ -3,7 +3,7 @@
 //! fails, and no write waits for long; nothing acknowledged is lost, and in the end all replicas have the same state, row by row.
 
 use crate::common::{
-    BUCKET, Ledger, Load, audit_finds_nothing, client_of, member, small_objects,
+    BUCKET, Ledger, Load, Progress, audit_finds_nothing, client_of, member, small_objects,
     small_objects_at_leisure,
 };
 use ashlar::operator::SplitRange;
@@ -126,11 +126,13 @@ fn judge(what: &str, longest_ms: &AtomicU64) {
 
 /// All power fails while moves are under way and writers at work; gives back what they know.
 async fn cut_under_load(cluster: &mut TestCluster) -> Ledger {
+    let progress = Progress::default();
     let caught = Load::start(4, |number, _| {
         let prefix = format!("{:02}/caught", number * 25);
-        Ledger::put_until_the_end(client_of(cluster), prefix, vec![900])
+        Ledger::put_until_the_end(client_of(cluster), prefix, vec![900], progress.clone())
     });
     tokio::time::sleep(WRITES_BEFORE_CUT).await;
+    progress.until_more_than(0).await;
     cluster.power_off(CutStyle::DropAll).await.unwrap();
     let known = caught.end().await;
     assert!(known.acknowledged() > 0, "the cut has caught writers that were at work");
