@@ -10,7 +10,11 @@ use ashlar_api::ApiError;
 use ashlar_api::migration::{Migration, MigrationRequest, Phase};
 use ashlar_auth::{Changes, Directory};
 use ashlar_types::journal::CHANGES_MAX;
-use ashlar_types::{MIGRATION_VERSIONS, ObjectKey};
+use ashlar_types::{MIGRATION_VERSIONS, ObjectKey, Role};
+use futures::future::join_all;
+
+/// Cluster time advances about once a minute, so a clock that leads it by more than this is wrong.
+const CLOCK_LEAD_MAX_MS: u64 = 120_000;
 
 impl Migrations {
     /// Starts a migration, or updates the running one if it has the same source.
@@ -21,11 +25,11 @@ impl Migrations {
 
     /// Requests the switch.
     pub async fn switch(&self) -> Result<Migration, ApiError> {
+        let now_ms = Box::pin(self.switch_time_ms()).await;
         self.command(|job| {
             match job.phase {
                 Phase::Copying => {
-                    // This is compared with the dates of the source's objects, so one wrong clock must not set it.
-                    job.switched_ms = Some(self.client.write_time_ms());
+                    job.switched_ms = Some(now_ms);
                     job.enter(Phase::Switching);
                 }
                 Phase::Switching | Phase::Switched | Phase::Verifying | Phase::Finishing => {}
@@ -34,6 +38,17 @@ impl Migrations {
             Ok(())
         })
         .await
+    }
+
+    /// The latest plausible clock of the metadata nodes. Objects of the source with a later date block the end of the
+    /// migration, so a clock that is behind must not set this time.
+    async fn switch_time_ms(&self) -> u64 {
+        let (client, map) = (&self.client, self.client.map());
+        let limit_ms = client.cluster_time().await.unwrap_or(0).saturating_add(CLOCK_LEAD_MAX_MS);
+        let nodes = map.nodes.values().filter(|node| node.roles.contains(&Role::Meta));
+        let clocks = join_all(nodes.map(|node| client.clock_of(node))).await;
+        let plausible = clocks.into_iter().flatten().filter(|&clock_ms| clock_ms <= limit_ms);
+        plausible.fold(client.write_time_ms(), u64::max)
     }
 
     /// Requests the final comparison. With `accept`, its findings do not prevent the end.
