@@ -1,9 +1,10 @@
 //! Keeps cursors and consumers valid when two ranges of a bucket merge. The ended range has no events of that bucket.
 
 use super::{ConsumersRow, FeedRow};
+use crate::split::bucket_of;
 use crate::step::Step;
 use crate::{CatalogError, key};
-use ashlar_types::{Generation, RangeDescriptor, decode};
+use ashlar_types::{Generation, RangeDescriptor, RangeId, decode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -59,6 +60,23 @@ impl FeedRow {
 }
 
 impl Step<'_, '_> {
+    /// Writes a row of a bucket that only the range `gone` had. This range then reports the bucket's lost events.
+    pub(crate) fn move_feed_row(
+        &mut self,
+        gone: RangeId,
+        row: Vec<u8>,
+        value: &[u8],
+    ) -> Result<(), CatalogError> {
+        if row == key::consumers(self.range, bucket_of(&row)?) {
+            let mut consumers: ConsumersRow = decode(value)?;
+            consumers.move_losses(gone, self.range);
+            self.txn.put(row, &consumers);
+        } else {
+            self.txn.put_bytes(row, value.to_vec());
+        }
+        Ok(())
+    }
+
     /// `rows` has the ended range's rows of the shared bucket, under this range's id.
     pub(crate) fn absorb_feed(
         &mut self,

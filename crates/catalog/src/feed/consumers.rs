@@ -91,6 +91,13 @@ impl ConsumersRow {
         }
     }
 
+    pub(super) fn move_losses(&mut self, from: RangeId, to: RangeId) {
+        let losses = self.consumers.iter_mut().filter_map(|consumer| consumer.loss.as_mut());
+        for loss in losses.filter(|loss| loss.range == from) {
+            loss.range = to;
+        }
+    }
+
     pub(super) fn find(&self, target: &str) -> Option<&Consumer> {
         self.consumers.iter().find(|consumer| consumer.target == target)
     }

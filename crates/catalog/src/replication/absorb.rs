@@ -6,11 +6,30 @@ use crate::key::{self, family};
 use crate::split::bucket_of;
 use crate::step::Step;
 use ashlar_types::replication::{Lane, Link, LinkId};
-use ashlar_types::{KeyPoint, RangeDescriptor, Transfer, decode};
+use ashlar_types::{KeyPoint, RangeDescriptor, RangeId, Transfer, decode};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 impl Step<'_, '_> {
+    /// Writes a row of a bucket that only the range `gone` had. This range then reports the bucket's lost deletes.
+    pub(crate) fn move_link_row(
+        &mut self,
+        gone: RangeId,
+        row: Vec<u8>,
+        value: &[u8],
+    ) -> Result<(), CatalogError> {
+        if row == rows::config_key(self.range, bucket_of(&row)?) {
+            self.txn.put_bytes(row, value.to_vec());
+            return Ok(());
+        }
+        let mut progress: ProgressRow = decode(value)?;
+        if let Some(loss) = progress.loss.as_mut().filter(|loss| loss.range == gone) {
+            loss.range = self.range;
+        }
+        self.txn.put(row, &progress);
+        Ok(())
+    }
+
     /// `moved` has the ended range's rows of the shared bucket, under this range's id. `revision` is that of its setting.
     pub(crate) fn absorb_replication(
         &mut self,

@@ -156,6 +156,20 @@ fn c14_the_size_limit_counts_each_lost_event_once_across_a_split() {
 }
 
 #[test]
+fn c14_lost_events_stay_counted_after_a_merge() {
+    // An empty key puts the whole bucket into the right range.
+    for boundary in ["m", ""] {
+        let mut range = subscribed(&[rule("down", "")]);
+        range.duty(RangeOp::RaiseApplyVersion { version: SCALE_VERSIONS.ranges });
+        split(&mut range, LEFT, RIGHT, boundary);
+        (1..=4).for_each(|mark| write(&mut range, "z", mark));
+        trim(&mut range, RIGHT, &FeedOp::Shrink { bucket: BUCKET, bytes: 0 });
+        super::transfer::merge_rows(&mut range, LEFT, RIGHT);
+        assert_eq!(consumers(&range, LEFT)[0].lost_events, 4, "{boundary:?}");
+    }
+}
+
+#[test]
 fn c14_both_sides_of_a_split_continue_from_the_checkpoint() {
     let mut range = subscribed(&[rule("t", "")]);
     write(&mut range, "z", 1);

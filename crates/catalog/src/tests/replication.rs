@@ -479,6 +479,23 @@ fn c15_merged_ranges_send_the_queues_of_both() {
 }
 
 #[test]
+fn c15_lost_deletes_stay_counted_after_a_merge() {
+    // An empty key puts the whole bucket into the right range.
+    for boundary in ["m", ""] {
+        let [mut from, _] = pair(Versioning::Off);
+        from.range.duty(RangeOp::RaiseApplyVersion { version: SCALE_VERSIONS.ranges });
+        split(&mut from.range, LEFT, RIGHT, boundary);
+        for key in (0..70).map(|number| format!("z{number}")) {
+            from.put(&key);
+            from.send(delete(&key, WriteCondition::Always));
+        }
+        super::transfer::merge_rows(&mut from.range, LEFT, RIGHT);
+        let lost = from.link(LEFT).unwrap().loss.map(|(deletes, _)| deletes);
+        assert_eq!(lost, Some(6), "{boundary:?}");
+    }
+}
+
+#[test]
 fn c15_a_mirror_rechecks_the_keys_that_a_merge_has_moved() {
     let mut site = mirrored();
     site.range.duty(RangeOp::RaiseApplyVersion { version: SCALE_VERSIONS.ranges });

@@ -60,7 +60,7 @@ impl Step<'_, '_> {
         transfer: &Transfer,
         shared: Option<BucketId>,
     ) -> Result<SharedRows, CatalogError> {
-        let mut rest = SharedRows::new();
+        let (gone, mut rest) = (transfer.estate.range.id, SharedRows::new());
         for (old, value) in &transfer.rows {
             let (kind, suffix) = old.first().copied().zip(old.get(9..)).ok_or(MALFORMED)?;
             if family::OF_OBJECTS.contains(&kind) {
@@ -88,6 +88,8 @@ impl Step<'_, '_> {
                 {
                     rest.insert(row, value.clone());
                 }
+                family::FEED => self.move_feed_row(gone, row, value)?,
+                family::LINKS => self.move_link_row(gone, row, value)?,
                 _ => self.txn.put_bytes(row, value.clone()),
             }
         }
