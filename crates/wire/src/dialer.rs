@@ -69,8 +69,33 @@ pub enum Class {
     Snapshots,
     /// Commands and reads.
     Metadata,
-    /// Pings, small shards, repair orders.
+    /// Small shards, repair orders, the metadata archive.
     Bulk,
+}
+
+/// Identifies the channels to one peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Purpose {
+    Calls(Class),
+    /// See [`Dialer::ping_channel`].
+    Pings,
+}
+
+impl Purpose {
+    /// Whether its connections may go through a relay.
+    fn is_routed(self) -> bool {
+        matches!(self, Self::Calls(Class::Bulk) | Self::Pings)
+    }
+
+    fn keep_alive_timeout(self) -> Option<Duration> {
+        match self {
+            Self::Calls(Class::Heartbeats | Class::Raft) => Some(RAFT_KEEP_ALIVE_TIMEOUT),
+            Self::Calls(Class::Metadata | Class::Snapshots | Class::Bulk) => {
+                Some(KEEP_ALIVE_TIMEOUT)
+            }
+            Self::Pings => None,
+        }
+    }
 }
 
 /// The body of a shard request.
@@ -130,7 +155,7 @@ struct Inner {
 /// The connections to one address.
 #[derive(Default)]
 struct Peer {
-    channels: Mutex<BTreeMap<Class, Channels>>,
+    channels: Mutex<BTreeMap<Purpose, Channels>>,
     idle: Mutex<Vec<Idle>>,
     route: Arc<route::Route>,
     /// The last result of [`Dialer::channel_through`], with its relay and the time of its creation.
@@ -213,15 +238,24 @@ impl Dialer {
     /// Keep it until the response arrives. The dialer may drop its own copy, and hyper sends no keep-alive pings for the last call
     /// of a dropped channel.
     pub fn channel(&self, address: &str, class: Class) -> Channel {
-        let lanes = match class {
-            Class::Metadata | Class::Raft => self.0.lanes,
-            Class::Heartbeats | Class::Snapshots | Class::Bulk => 1,
-        };
+        self.channel_for(address, Purpose::Calls(class))
+    }
+
+    /// The channel for disk pings. It sends no keep-alive pings, and is replaced by [`Self::ping_timed_out`] instead.
+    ///
+    /// hyper adds a keep-alive exchange to every call that finds its connection idle, as each ping does in a large cluster.
+    pub fn ping_channel(&self, address: &str) -> Channel {
+        self.channel_for(address, Purpose::Pings)
+    }
+
+    fn channel_for(&self, address: &str, purpose: Purpose) -> Channel {
+        let is_parallel = matches!(purpose, Purpose::Calls(Class::Metadata | Class::Raft));
+        let lanes = if is_parallel { self.0.lanes } else { 1 };
         let peer = self.peer(address);
         let mut classes = peer.channels.lock();
         let now = self.0.host.clock.now();
-        let channels = classes.entry(class).or_insert_with(|| Channels {
-            lanes: (0..lanes).map(|_| self.new_channel(address, class, None)).collect(),
+        let channels = classes.entry(purpose).or_insert_with(|| Channels {
+            lanes: (0..lanes).map(|_| self.new_channel(address, purpose, None)).collect(),
             created: now,
             used: now,
         });
@@ -236,7 +270,8 @@ impl Dialer {
         let (peer, now) = (self.peer(address), self.0.host.clock.now());
         let mut last = peer.relayed.lock();
         last.take_if(|(_, through, created)| through != relay || now - *created >= CHANNEL_AGE_MIN);
-        let new = || self.new_channel(address, Class::Metadata, Some(relay.to_owned()));
+        let purpose = Purpose::Calls(Class::Metadata);
+        let new = || self.new_channel(address, purpose, Some(relay.to_owned()));
         last.get_or_insert_with(|| (new(), relay.to_owned(), now)).0.clone()
     }
 
@@ -251,9 +286,18 @@ impl Dialer {
     /// Reports that a trivial call got no answer. Later calls use a new connection, which works as soon as a partition ends,
     /// while TCP may still be backing off on the old one. Open calls continue.
     pub fn timed_out(&self, address: &str, class: Class) {
+        self.replace_channels(address, |purpose| purpose == Purpose::Calls(class));
+    }
+
+    /// Like [`Self::timed_out`], for a disk ping. It also applies to [`Class::Bulk`], which takes the same route.
+    pub fn ping_timed_out(&self, address: &str) {
+        self.replace_channels(address, Purpose::is_routed);
+    }
+
+    fn replace_channels(&self, address: &str, is_suspect: impl Fn(Purpose) -> bool) {
         let (peer, now) = (self.peer(address), self.0.host.clock.now());
         let mut classes = peer.channels.lock();
-        classes.retain(|of, channels| *of != class || now - channels.created < CHANNEL_AGE_MIN);
+        classes.retain(|of, channels| !is_suspect(*of) || now - channels.created < CHANNEL_AGE_MIN);
     }
 
     /// Reports that a node has restarted. Later calls use new channels, because a power loss does not close the old ones.
@@ -261,19 +305,18 @@ impl Dialer {
         self.peer(address).channels.lock().clear();
     }
 
-    fn new_channel(&self, address: &str, class: Class, relay: Option<String>) -> Channel {
-        let keep_alive_timeout = match class {
-            Class::Heartbeats | Class::Raft => RAFT_KEEP_ALIVE_TIMEOUT,
-            Class::Metadata | Class::Snapshots | Class::Bulk => KEEP_ALIVE_TIMEOUT,
-        };
-        let endpoint = Endpoint::from_static("http://ashlar.internal")
+    fn new_channel(&self, address: &str, purpose: Purpose, relay: Option<String>) -> Channel {
+        let mut endpoint = Endpoint::from_static("http://ashlar.internal")
             .connect_timeout(CONNECT_PATIENCE)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .http2_keep_alive_interval(KEEP_ALIVE_EVERY)
-            .keep_alive_timeout(keep_alive_timeout)
-            .keep_alive_while_idle(false)
             .executor(ChannelExecutor(self.0.host.clone()));
+        if let Some(timeout) = purpose.keep_alive_timeout() {
+            endpoint = endpoint
+                .http2_keep_alive_interval(KEEP_ALIVE_EVERY)
+                .keep_alive_timeout(timeout)
+                .keep_alive_while_idle(false);
+        }
         let (dialer, address) = (self.clone(), address.to_owned());
         endpoint.connect_with_connector_lazy(service_fn(move |_: Uri| {
             let (dialer, address, relay) = (dialer.clone(), address.clone(), relay.clone());
@@ -281,7 +324,7 @@ impl Dialer {
                 let stream = if let Some(relay) = relay {
                     Box::pin(async { dialer.secure(dialer.tunnel(&relay, &address).await?).await })
                         .await
-                } else if class == Class::Bulk {
+                } else if purpose.is_routed() {
                     dialer.connect_routed(&address).await
                 } else {
                     dialer.connect(&address).await

@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 const PATH: &str = "/tunnel/v1";
 const PROTOCOL: &str = "ashlar-tunnel";
 const TARGET_HEADER: &str = "x-ashlar-target";
-pub(crate) const TUNNELS_MAX: usize = 512;
+pub(crate) const TUNNELS_MAX: usize = 1024;
 /// For each direction of a tunnel.
 const BUFFER_BYTES: usize = 32 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

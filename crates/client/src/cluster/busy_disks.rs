@@ -6,7 +6,6 @@
 use super::inner::Inner;
 use ashlar_host::Monotonic;
 use ashlar_types::{DiskId, NodeId};
-use ashlar_wire::Class;
 use ashlar_wire::proto::data_client::DataClient;
 use ashlar_wire::proto::{PingReply, PingRequest};
 use parking_lot::Mutex;
@@ -93,7 +92,7 @@ impl Inner {
         let peer = node.id.0.to_string();
         metrics::counter!("ashlar_rpc_sent_total", "peer" => peer, "service" => "data")
             .increment(1);
-        let mut client = DataClient::new(self.dialer.channel(&node.address, Class::Bulk));
+        let mut client = DataClient::new(self.dialer.ping_channel(&node.address));
         let (inner, request) = (self.clone(), PingRequest { map_epoch: map.epoch.0 });
         self.spawn("refresh busy disks", async move {
             let clock = &inner.host.clock;

@@ -7,7 +7,6 @@ use super::inner::Inner;
 use crate::Client;
 use ashlar_placement::Devices;
 use ashlar_types::{ClusterMap, DiskId, Epoch, Node, NodeId, Role};
-use ashlar_wire::Class;
 use ashlar_wire::proto::data_client::DataClient;
 use ashlar_wire::proto::{PingReply, PingRequest};
 use futures::StreamExt;
@@ -156,12 +155,12 @@ async fn ping_each(inner: &Inner, nodes: &[&Node], epoch: Epoch, silent: Silent)
 async fn ping(inner: &Inner, node: Node, epoch: Epoch) -> (NodeId, Option<PingReply>) {
     let peer = node.id.0.to_string();
     metrics::counter!("ashlar_rpc_sent_total", "peer" => peer, "service" => "data").increment(1);
-    let mut client = DataClient::new(inner.dialer.channel(&node.address, Class::Bulk));
+    let mut client = DataClient::new(inner.dialer.ping_channel(&node.address));
     let reply = Box::pin(client.ping(PingRequest { map_epoch: epoch.0 }));
     let answer =
         inner.host.clock.timeout(PING_TIMEOUT, inner.dialer.monitor(&node.address, reply)).await;
     if answer.is_err() {
-        inner.dialer.timed_out(&node.address, Class::Bulk);
+        inner.dialer.ping_timed_out(&node.address);
     }
     // Ignore a reply from a different node that now has this address.
     let answer =

@@ -3,6 +3,7 @@
 use super::*;
 use ashlar_host::{Listener, MemoryNetwork};
 use futures::FutureExt;
+use tokio::io::AsyncReadExt;
 use tower::ServiceExt;
 
 const PEER: &str = "peer:1";
@@ -53,6 +54,44 @@ async fn a_channel_is_replaced_after_a_timeout_a_restart_or_a_long_pause() {
     clock.sleep(CHANNEL_UNUSED_MAX).await;
     dialer.close_unused();
     assert_eq!(peer.call().await, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ping_timeout_replaces_the_ping_and_bulk_channels() {
+    let peer = SilentPeer::start().await;
+    let dialer = &peer.dialer;
+    drop(dialer.ping_channel(PEER));
+    drop([Class::Bulk, Class::Metadata].map(|class| dialer.channel(PEER, class)));
+    dialer.0.host.clock.sleep(CHANNEL_AGE_MIN).await;
+    dialer.ping_timed_out(PEER);
+    let kept: Vec<Purpose> = dialer.peer(PEER).channels.lock().keys().copied().collect();
+    assert_eq!(kept, [Purpose::Calls(Class::Metadata)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn g1_a_disk_ping_on_an_idle_connection_causes_no_keep_alive_exchange() {
+    /// Length 8, type 6, no flags, stream 0.
+    const PING_FRAME_HEADER: [u8; 9] = [0, 0, 8, 6, 0, 0, 0, 0, 0];
+    for is_bulk in [true, false] {
+        let mut peer = SilentPeer::start().await;
+        let clock = peer.dialer.0.host.clock.clone();
+        for _ in 0..2 {
+            let dialer = &peer.dialer;
+            let channel =
+                if is_bulk { dialer.channel(PEER, Class::Bulk) } else { dialer.ping_channel(PEER) };
+            let call = channel.oneshot(http::Request::default());
+            assert!(clock.timeout(KEEP_ALIVE_EVERY / 2, call).await.is_err());
+            clock.sleep(KEEP_ALIVE_EVERY).await;
+        }
+        assert_eq!(peer.connections(), 1);
+        let mut sent = Vec::new();
+        drop(
+            clock.timeout(Duration::from_millis(1), peer.accepted[0].read_to_end(&mut sent)).await,
+        );
+        let has_ping =
+            sent.windows(PING_FRAME_HEADER.len()).any(|bytes| bytes == PING_FRAME_HEADER);
+        assert_eq!(has_ping, is_bulk);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@
 //! connection, so a busy node or a slow disk causes no detour.
 
 use super::route::{Route, SILENT_AFTER};
-use super::{Class, Dialer, Peer};
+use super::{Dialer, Peer};
 use crate::stream::InternalStream;
 use crate::tunnel::{self, Members};
 use ashlar_host::{Backoff, Connection, TaskKind};
@@ -34,7 +34,7 @@ pub(super) struct Routing {
 }
 
 impl Dialer {
-    /// Lets HTTP/1.1 requests and [`Class::Bulk`] use relays. `members` returns the addresses of the other cluster members.
+    /// Lets HTTP/1.1 requests, disk pings and [`crate::Class::Bulk`] use relays. `members` returns the addresses of the other cluster members.
     /// The result serves as their relay, and belongs on the internal port.
     pub fn enable_relays(
         &self,
@@ -232,7 +232,7 @@ impl Dialer {
     /// Replaces the peer, so that no new request uses a connection of the old route.
     fn set_route(&self, address: &str, route: Route) {
         let mut channels = std::mem::take(&mut *self.peer(address).channels.lock());
-        channels.remove(&Class::Bulk);
+        channels.retain(|purpose, _| !purpose.is_routed());
         let (channels, route) = (Mutex::new(channels), Arc::new(route));
         let peer = Arc::new(Peer { channels, route, ..Peer::default() });
         self.0.peers.rcu(|peers| {
