@@ -16,6 +16,7 @@ const LARGE_MEMTABLES_MARK: &str = "large-memtables";
 pub(super) struct Sizing {
     /// A small share of the memory, because the page cache holds the tables too.
     pub(super) cache_bytes: u64,
+    /// With random keys, every four memtables rewrite all of level 1, so small ones multiply the writes.
     pub(super) memtable_bytes: u64,
     /// Compaction threads in addition to fjall's worker.
     pub(super) compactors: usize,
@@ -28,11 +29,10 @@ impl Sizing {
     }
 
     pub(super) fn of(memory_bytes: u64, cores: usize) -> Self {
-        let memtable_bytes = (memory_bytes / 2048).clamp(MEMTABLE_BYTES_MIN, MEMTABLE_BYTES_MAX);
-        let is_small = memtable_bytes == MEMTABLE_BYTES_MIN;
+        let is_small = memory_bytes <= 16 << 30;
         Self {
             cache_bytes: (memory_bytes / 256).clamp(32 << 20, 4 << 30),
-            memtable_bytes,
+            memtable_bytes: (memory_bytes / 32).clamp(MEMTABLE_BYTES_MIN, MEMTABLE_BYTES_MAX),
             compactors: if is_small { 0 } else { (cores / 8).min(3) },
         }
     }
@@ -85,14 +85,17 @@ mod tests {
             let sizing = Sizing::of(gib << 30, cores);
             (sizing.cache_bytes >> 20, sizing.memtable_bytes >> 20, sizing.compactors)
         };
-        assert_eq!([sized(0, 1), sized(1, 64), sized(8, 4)], [(32, 8, 0); 3]);
+        assert_eq!(
+            [sized(0, 1), sized(1, 64), sized(8, 4)],
+            [(32, 8, 0), (32, 32, 0), (32, 64, 0)]
+        );
         assert_eq!(
             [0, 64 << 20, 1 << 40].map(|tables| seal_bytes(32 << 20, tables) >> 20),
             [8, 16, 32]
         );
-        assert_eq!(sized(16, 16), (64, 8, 0));
-        assert_eq!(sized(64, 4), (256, 32, 0));
-        assert_eq!(sized(64, 16), (256, 32, 2));
+        assert_eq!(sized(16, 16), (64, 64, 0));
+        assert_eq!(sized(64, 4), (256, 64, 0));
+        assert_eq!(sized(64, 16), (256, 64, 2));
         assert_eq!(sized(4096, 256), (4096, 64, 3));
         let dir = tempfile::tempdir().unwrap();
         let map = FjallMap::open(dir.path()).unwrap();
