@@ -33,8 +33,8 @@ const RECODES_AT_ONCE: usize = 4;
 /// The same for inline content, whose moves share syncs.
 const INLINE_MOVES_AT_ONCE: usize = 64;
 const CHECKS_PER_CYCLE: u32 = 40;
-/// How often unfinished work is retried before the range rests for a cycle.
-const RETRIES_MAX: u32 = 2;
+/// How often unfinished work is retried in the next round, before [`retry_delay`] grows.
+const IMMEDIATE_RETRIES: u32 = 2;
 const NAME: &str = "recode";
 
 /// Recodes in the ranges that this node leads.
@@ -223,9 +223,8 @@ impl Recoder {
     fn rest(&self, range: LedRange<'_>, has_failed: bool) {
         let mut rests = self.rests.lock();
         let rest = rests.entry(range.descriptor.id).or_default();
-        let is_retry = has_failed && rest.retries < RETRIES_MAX;
-        let delay = if is_retry { Duration::ZERO } else { self.every };
-        rest.retries += u32::from(is_retry);
+        let delay = if has_failed { retry_delay(self.every, rest.retries) } else { self.every };
+        rest.retries = rest.retries.saturating_add(u32::from(has_failed));
         rest.until = self.host.clock.now() + delay;
         range.revisit_after(delay);
     }
@@ -290,7 +289,7 @@ impl Recoder {
                     tracing::debug!(range = %range.descriptor.id, %error, "cannot re-encode content");
                     self.failures +=
                         u32::from(!error.downcast_ref::<Failure>().is_some_and(is_extent_specific));
-                    job.held_up = Some(error.to_string());
+                    job.held_up = Some(format!("the last attempt failed: {error}"));
                 }
             }
             self.show();
@@ -309,6 +308,12 @@ impl Recoder {
         total.bytes_per_second = self.meter.rate(self.host.clock.now());
         self.work.show(NAME, (total.left > 0).then_some(total).into_iter().collect());
     }
+}
+
+/// Doubles up to a `cycle`, so that work resumes soon after a short outage, and a long one causes few scans.
+fn retry_delay(cycle: Duration, retries: u32) -> Duration {
+    let Some(doublings) = retries.checked_sub(IMMEDIATE_RETRIES) else { return Duration::ZERO };
+    (cycle / CHECKS_PER_CYCLE).saturating_mul(2_u32.saturating_pow(doublings)).min(cycle)
 }
 
 fn no_work() -> Job {
@@ -366,6 +371,12 @@ fn is_extent_specific(failure: &Failure) -> bool {
 mod tests {
     use super::*;
     use ashlar_types::{Extent, ExtentId, Ownership, PgId, SessionId, SlotSet};
+
+    #[test]
+    fn retries_slow_down_to_one_per_cycle() {
+        let delay = |retries| retry_delay(Duration::from_secs(600), retries).as_secs();
+        assert_eq!([0, 1, 2, 3, 7, 8, u32::MAX].map(delay), [0, 0, 15, 30, 480, 600, 600]);
+    }
 
     #[test]
     fn l1_what_is_lost_does_not_keep_the_rest_from_being_written_again() {
