@@ -97,7 +97,8 @@ impl Outlook {
     }
 }
 
-const NO_TARGET: &str = "no eligible target disk has free space; add a disk";
+const NO_TARGET: &str =
+    "no disk outside the placement group is eligible and has free space; add a disk";
 const DISK_OFFLINE: &str = "a required disk is offline";
 const LIMIT_REACHED: &str = "the limit on concurrent slot moves is reached";
 

@@ -148,6 +148,8 @@ async fn drain_node(
         if !disks.is_empty() {
             drain::change(host, member, disks, DiskStep::Drain, step).await?;
         }
+    } else if disks.is_empty() && !json {
+        println!("draining: {node} has no disks in use, so only its range replicas move");
     }
     Ok(())
 }

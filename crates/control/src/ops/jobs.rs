@@ -185,7 +185,7 @@ fn reason(map: &ClusterMap, cause: Cause) -> String {
         (WorkKind::Drain, None) => "disks are draining".to_owned(),
         (WorkKind::Rebalance, _) => "data is unevenly distributed".to_owned(),
         (WorkKind::Repair, _) => "extents have missing shards".to_owned(),
-        (WorkKind::Recode, _) => "the erasure profile has changed".to_owned(),
+        (WorkKind::Recode, _) => "data does not match its profile or the inline limit".to_owned(),
         (WorkKind::Scrub, _) => "periodic checksum verification".to_owned(),
         (WorkKind::Garbage, _) => "data is no longer referenced".to_owned(),
         (WorkKind::Migration, _) => "a migration was started".to_owned(),

@@ -38,8 +38,17 @@ pub fn disk_named(overview: &Overview, name: &str) -> Result<DiskId> {
         (Some(_), false) => {
             bail!("several nodes have a disk at {name}; use the disk ID from `ashlar disk ls`")
         }
+        (None, _) if !are_all_disks_listed(overview) => bail!(
+            "unknown disk '{name}'; if its node does not respond, use the disk ID from `ashlar disk ls`"
+        ),
         (None, _) => bail!("unknown disk '{name}'; list the disks with `ashlar disk ls`"),
     }
+}
+
+/// Only a node's reply tells the directories of its disks.
+fn are_all_disks_listed(overview: &Overview) -> bool {
+    let mut disks = overview.map.disks.values();
+    disks.all(|disk| disk.state == DiskState::Removed || overview.answer_of(disk.node).is_some())
 }
 
 /// The disks of a node that are not gone.

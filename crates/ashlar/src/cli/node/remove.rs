@@ -35,6 +35,7 @@ pub(crate) async fn remove(
     }
     if wait {
         let mut progress = Progress::new(json);
+        progress.note("if the numbers below do not fall, `ashlar job ls` shows the reason");
         let show = move |left: &InTheWay| {
             let slots: usize = left.disks.iter().map(|(.., slots)| slots).sum();
             let message = format!(

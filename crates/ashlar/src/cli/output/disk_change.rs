@@ -28,6 +28,8 @@ pub(crate) fn disks_change(change: &DisksChange, step: DiskStep, json: bool) -> 
         Verdict::Possible => planned,
     };
     let moving = match step {
+        // The size of a disk that does not respond is unknown.
+        DiskStep::Drain if change.bytes == 0 => format!(": {} slots to move", change.slots),
         DiskStep::Drain => {
             let (slots, moved) = (change.slots, bytes(change.bytes));
             format!(": {slots} slots with {moved} to move{}", at_least(change.seconds))
