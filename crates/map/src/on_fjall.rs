@@ -117,7 +117,7 @@ fn dead_in_tables(rows: &Keyspace) -> Result<u64, fjall::Error> {
 
 impl FjallMap {
     pub(crate) fn open(dir: &Path) -> Result<Self, MapError> {
-        Self::open_sized(dir, Sizing::of_this_machine())
+        Self::open_sized(dir, Sizing::of_this_machine(dir))
     }
 
     /// Syncs `values` before any batch can reach the disk.

@@ -8,6 +8,8 @@ use std::path::Path;
 pub(super) const MEMTABLE_BYTES_MIN: u64 = 8 << 20;
 /// A larger memtable would lengthen recovery.
 const MEMTABLE_BYTES_MAX: u64 = 64 << 20;
+/// Only very large machines exceed this, because the compaction of level 0 must fit into the metadata reserve.
+const MEMTABLE_BYTES_USUAL: u64 = 32 << 20;
 const KEYSPACE: &str = "rows";
 /// Present if the keyspace was created with [`MEMTABLE_BYTES_MAX`] as fjall's own limit.
 const LARGE_MEMTABLES_MARK: &str = "large-memtables";
@@ -23,16 +25,26 @@ pub(super) struct Sizing {
 }
 
 impl Sizing {
-    pub(super) fn of_this_machine() -> Self {
+    pub(super) fn of_this_machine(dir: &Path) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        // A new store has no directory yet.
+        let disk = dir.ancestors().find_map(|dir| RealDisk.usage(dir).ok());
         Self::of(memory_limit().unwrap_or(0), cores)
+            .on_disk(disk.map_or(0, |disk| disk.total_bytes))
+    }
+
+    /// A flush does not check the free space, and a small disk has a small reserve.
+    fn on_disk(self, total_bytes: u64) -> Self {
+        let limit = (total_bytes / 1024).max(MEMTABLE_BYTES_MIN);
+        Self { memtable_bytes: self.memtable_bytes.min(limit), ..self }
     }
 
     pub(super) fn of(memory_bytes: u64, cores: usize) -> Self {
+        let memtable_bytes = (memory_bytes / 32).min(MEMTABLE_BYTES_USUAL).max(memory_bytes / 2048);
         let is_small = memory_bytes <= 16 << 30;
         Self {
             cache_bytes: (memory_bytes / 256).clamp(32 << 20, 4 << 30),
-            memtable_bytes: (memory_bytes / 32).clamp(MEMTABLE_BYTES_MIN, MEMTABLE_BYTES_MAX),
+            memtable_bytes: memtable_bytes.clamp(MEMTABLE_BYTES_MIN, MEMTABLE_BYTES_MAX),
             compactors: if is_small { 0 } else { (cores / 8).min(3) },
         }
     }
@@ -87,19 +99,26 @@ mod tests {
         };
         assert_eq!(
             [sized(0, 1), sized(1, 64), sized(8, 4)],
-            [(32, 8, 0), (32, 32, 0), (32, 64, 0)]
+            [(32, 8, 0), (32, 32, 0), (32, 32, 0)]
         );
         assert_eq!(
             [0, 64 << 20, 1 << 40].map(|tables| seal_bytes(32 << 20, tables) >> 20),
             [8, 16, 32]
         );
-        assert_eq!(sized(16, 16), (64, 64, 0));
-        assert_eq!(sized(64, 4), (256, 64, 0));
-        assert_eq!(sized(64, 16), (256, 64, 2));
+        assert_eq!(sized(16, 16), (64, 32, 0));
+        assert_eq!(sized(64, 4), (256, 32, 0));
+        assert_eq!(sized(64, 16), (256, 32, 2));
         assert_eq!(sized(4096, 256), (4096, 64, 3));
         let dir = tempfile::tempdir().unwrap();
         let map = FjallMap::open(dir.path()).unwrap();
-        assert_eq!(map.db.cache_capacity(), Sizing::of_this_machine().cache_bytes);
+        assert_eq!(map.db.cache_capacity(), Sizing::of_this_machine(dir.path()).cache_bytes);
+    }
+
+    #[test]
+    fn a_small_disk_keeps_small_memtables() {
+        let memtable_mib =
+            |gib: u64| Sizing::of(1 << 40, 1).on_disk(gib << 30).memtable_bytes >> 20;
+        assert_eq!([0, 8, 32, 1024].map(memtable_mib), [8, 8, 32, 64]);
     }
 
     #[test]
