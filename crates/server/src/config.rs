@@ -317,7 +317,7 @@ pub struct DataSection {
     /// Period within which the scrub verifies every block of a disk.
     #[serde(deserialize_with = "units::seconds")]
     pub scrub_cycle_seconds: u64,
-    /// Rest between two scans of a range that may have content to re-encode. Other ranges are not scanned.
+    /// Rest between two scans of a range that may have content to re-encode; shorter after a failure. Other ranges are not scanned.
     #[serde(deserialize_with = "units::seconds")]
     pub recode_cycle_seconds: u64,
     /// Rate limit per disk for moves, repairs and recoding, unless no redundancy is left. 0 disables the limit.

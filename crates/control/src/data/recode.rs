@@ -156,7 +156,11 @@ impl RangeWorker for Recoder {
 
     async fn run(&mut self, range: LedRange<'_>, buckets: Self::Task) -> Result<()> {
         let result = self.recode_buckets(range, buckets).await;
-        self.rest(range, result.is_err() || self.failures > 0);
+        let has_failed = result.is_err() || self.failures > 0;
+        self.rest(range, has_failed);
+        if !has_failed {
+            self.rests.get_mut().entry(range.descriptor.id).or_default().retries = 0;
+        }
         // The pause may end before the next round sees it.
         self.inputs.is_paused |= self.work.is_paused(WorkKind::Recode, None);
         result

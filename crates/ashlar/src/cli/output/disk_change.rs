@@ -28,7 +28,7 @@ pub(crate) fn disks_change(change: &DisksChange, step: DiskStep, json: bool) -> 
         Verdict::Possible => planned,
     };
     let moving = match step {
-        // The size of a disk that does not respond is unknown.
+        // The size excludes disks that do not respond, as a remark says.
         DiskStep::Drain if change.bytes == 0 => format!(": {} slots to move", change.slots),
         DiskStep::Drain => {
             let (slots, moved) = (change.slots, bytes(change.bytes));
