@@ -86,7 +86,11 @@ function usageCells(usage) {
   const size = Math.max(0, usage.bytes - history_bytes);
   return [
     [objects.toLocaleString(), versions !== "off" && h("small", " with versions")],
-    [bytes(size), quota_bytes !== null && h("small", ` of ${bytes(quota_bytes)}`)],
+    [
+      bytes(size),
+      quota_bytes !== null && h("small", ` of ${bytes(quota_bytes)}`),
+      usage.saved_bytes > 0 && h("small", `, ${bytes(usage.saved_bytes)} saved by compression`),
+    ],
     history_versions ? [bytes(history_bytes), h("small", ` in ${count(history_versions, "version")}`)] : NONE,
     badge(versions, versions === "on" ? "good" : "plain"),
   ];

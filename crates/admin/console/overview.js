@@ -5,7 +5,7 @@ import { chart } from "./chart.js";
 import { fill, h, icon } from "./dom.js";
 import { NONE, bytes, count, date, duration, sentence } from "./format.js";
 import { diskTone, disksOf, zonesOf } from "./nodes.js";
-import { badge, card, facts, figure, heading, link, meter, prose, region } from "./ui.js";
+import { badge, card, facts, figure, heading, link, meter, prose, region, table } from "./ui.js";
 
 const TONES = { healthy: "good", degraded: "warn", critical: "bad" };
 const REQUESTS = [
@@ -47,6 +47,7 @@ function overview({ status, samples }) {
   return [
     health(status),
     figures(status),
+    status.device_classes?.length > 0 && deviceClasses(status.device_classes),
     h(
       ".columns",
       card("S3 requests", null, chart(samples, REQUESTS, PER_SECOND)),
@@ -112,6 +113,24 @@ function figures({ stored, capacity, tolerance, nodes, disks, profile }) {
       `${disks.filter((disk) => disk.state === "healthy").length} of ${count(disks.length, "disk")} healthy`,
     ),
   );
+}
+
+function deviceClasses(classes) {
+  const survived = (tolerance) =>
+    ["zone", "node", "disk"]
+      .filter((domain) => tolerance[`${domain}s`] > 0)
+      .map((domain) => count(tolerance[`${domain}s`], domain))
+      .join(" or ") || "0 disks";
+  const row = ({ device, disks, capacity, tolerance, seconds_until_full }) => [
+    device,
+    disks.toLocaleString(),
+    `${bytes(capacity.raw_bytes - capacity.raw_free_bytes)} of ${bytes(capacity.raw_bytes)}`,
+    bytes(capacity.usable_free_bytes),
+    seconds_until_full === null ? NONE : duration(seconds_until_full),
+    tolerance ? survived(tolerance) : NONE,
+  ];
+  const heads = ["Class", "Disks", "Raw space in use", "Free for objects", "Full in", "Survives the loss of"];
+  return card("Device classes", null, table(heads, classes.map(row)));
 }
 
 function zone(status, [name, nodes]) {

@@ -12,7 +12,7 @@ pub const CHANGE_RANGES: &str = "admin:ChangeRanges";
 pub const PAUSE_JOBS: &str = "admin:PauseJobs";
 /// Set the quota of any bucket.
 pub const SET_BUCKET_QUOTA: &str = "admin:SetBucketQuota";
-/// Inspect and set the erasure-coding profile of any bucket or storage class.
+/// Inspect and set the erasure-coding profile, device class and compression of any bucket or storage class.
 pub const SET_BUCKET_PROFILE: &str = "admin:SetBucketProfile";
 /// Back up the metadata, and retain or release deleted data.
 pub const BACKUP: &str = "admin:Backup";

@@ -32,6 +32,13 @@ pub const GET_PROFILE: Operation<SelectBucket, ProfileInfo> = Operation::get(
     Scope::Cluster,
     "Scan a bucket and report its erasure-coding profile",
 );
+/// Show the device rule of a bucket.
+pub const GET_DEVICES: Operation<SelectBucket, crate::devices::Devices> = Operation::get(
+    "/buckets/devices",
+    action::SET_BUCKET_PROFILE,
+    Scope::Cluster,
+    "Show the device rule of a bucket",
+);
 /// Change the erasure-coding profile of a bucket.
 pub const SET_PROFILE: Operation<SetBucketProfile, ProfileInfo> = Operation::post(
     "/buckets/profile",
@@ -59,7 +66,7 @@ pub struct BucketInfo {
     pub profile: Option<String>,
 }
 
-/// A bucket, and the part of its usage that is history.
+/// A bucket, the part of its usage that is history, and how it is stored.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct BucketDetails {
@@ -72,11 +79,28 @@ pub struct BucketDetails {
     /// The part of `bytes` that only the history keeps.
     #[serde(default)]
     pub history_bytes: u64,
+    /// The device rule.
+    #[serde(flatten)]
+    pub devices: crate::devices::Devices,
+    /// Whether new objects are compressed.
+    #[serde(default)]
+    pub is_compressed: bool,
+    /// The bytes that compression saves, before erasure coding.
+    #[serde(default)]
+    pub saved_bytes: u64,
 }
 
 impl From<BucketInfo> for BucketDetails {
     fn from(info: BucketInfo) -> Self {
-        Self { info, history_versions: 0, history_bytes: 0 }
+        let devices = crate::devices::Devices::default();
+        Self {
+            info,
+            history_versions: 0,
+            history_bytes: 0,
+            devices,
+            is_compressed: false,
+            saved_bytes: 0,
+        }
     }
 }
 

@@ -12,6 +12,8 @@ pub mod access;
 pub mod action;
 pub mod buckets;
 pub mod changes;
+pub mod compression;
+pub mod devices;
 pub mod disk_health;
 pub mod encryption;
 pub mod groups;

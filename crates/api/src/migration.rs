@@ -76,6 +76,9 @@ pub struct MigrationRequest {
     /// Do not import MinIO's users, groups and policies.
     #[serde(default)]
     pub no_identities: bool,
+    /// The storage class that lifecycle transitions use for each tier of the source. Other transitions are not copied.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tiers: BTreeMap<String, String>,
     /// Limits the background copy. Zero means unlimited.
     pub bytes_per_second: Option<u64>,
     /// Limits the background copy. Zero means unlimited.

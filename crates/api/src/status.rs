@@ -15,6 +15,9 @@ pub const STATUS: Operation<Empty, Status> = Operation::get(
     Scope::Cluster,
     "Report health, capacity, fault tolerance, jobs and problems",
 );
+/// [`STATUS`] with all fields of its response.
+pub const STATUS_DETAILS: Operation<Empty, StatusDetails> =
+    Operation::get(STATUS.spec.path, STATUS.spec.action, STATUS.spec.scope, STATUS.spec.summary);
 /// Report the health of the node that receives the request.
 pub const NODE_HEALTH: Operation<Empty, NodeHealth> = Operation::get(
     "/status/node",
@@ -81,6 +84,25 @@ pub struct Status {
     pub jobs: Vec<JobInfo>,
     /// Disk replacements and node removals in progress.
     pub removals: Vec<RemovalInfo>,
+}
+
+/// The state of the cluster and of its device classes.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct StatusDetails {
+    /// The whole cluster.
+    #[serde(flatten)]
+    pub status: Status,
+    /// Empty unless there is a device rule, or there are disks of several classes.
+    #[serde(default)]
+    pub device_classes: Vec<crate::devices::DeviceClassStatus>,
+}
+
+impl StatusDetails {
+    /// Combines the two.
+    pub fn new(status: Status, device_classes: Vec<crate::devices::DeviceClassStatus>) -> Self {
+        Self { status, device_classes }
+    }
 }
 
 /// A condition that needs attention.

@@ -12,6 +12,13 @@ pub const LIST_STORAGE_CLASSES: Operation<Empty, Vec<StorageClass>> = Operation:
     Scope::Cluster,
     "List the storage classes and their profiles",
 );
+/// [`LIST_STORAGE_CLASSES`] with all fields of its response.
+pub const LIST_CLASS_DETAILS: Operation<Empty, Vec<ClassDetails>> = Operation::get(
+    LIST_STORAGE_CLASSES.spec.path,
+    LIST_STORAGE_CLASSES.spec.action,
+    LIST_STORAGE_CLASSES.spec.scope,
+    LIST_STORAGE_CLASSES.spec.summary,
+);
 /// Change the erasure-coding profile of a storage class.
 pub const SET_CLASS_PROFILE: Operation<SetClassProfile, ProfileInfo> = Operation::post(
     "/storage-classes/profile",
@@ -20,13 +27,32 @@ pub const SET_CLASS_PROFILE: Operation<SetClassProfile, ProfileInfo> = Operation
     "Change the erasure-coding profile of a storage class",
 );
 
-/// A storage class other than `STANDARD`.
+/// A storage class. `STANDARD` and `SMALL` are listed only while they have a device rule.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct StorageClass {
     /// The S3 name.
     pub name: String,
     /// The erasure-coding profile. Null if objects use the profile of their bucket.
     pub profile: Option<String>,
+}
+
+/// A storage class and its device rule.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ClassDetails {
+    /// The name and profile.
+    #[serde(flatten)]
+    pub class: StorageClass,
+    /// The device rule.
+    #[serde(flatten)]
+    pub devices: crate::devices::Devices,
+}
+
+impl ClassDetails {
+    /// Combines the two.
+    pub fn new(class: StorageClass, devices: crate::devices::Devices) -> Self {
+        Self { class, devices }
+    }
 }
 
 /// A new profile for a storage class.

@@ -5,6 +5,7 @@ mod backup;
 mod bucket;
 mod cluster;
 mod demo;
+mod devices;
 mod disk;
 mod drain;
 mod external_key;

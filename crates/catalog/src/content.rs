@@ -1,6 +1,7 @@
 //! Stores, reads and frees the extents and inline tails of contents.
 
 use crate::row::{EXTENTS_PER_ROW, ExtentsRow, StoredContent};
+use crate::saved::saved_bytes;
 use crate::step::Step;
 use crate::txn::Txn;
 use crate::{CatalogError, key};
@@ -72,6 +73,7 @@ impl Step<'_, '_> {
             self.txn.put_bytes(key::inline(at, object), inline_row(&content.tail));
         }
         content.extents.iter().for_each(|extent| self.note_missing(extent, owner));
+        self.count_saved(at.bucket, 0, saved_bytes(&content.extents))?;
         self.summarize_content(at.bucket, content)
     }
 
@@ -85,10 +87,12 @@ impl Step<'_, '_> {
         if !bug!("freed-and-forgotten") {
             content.extents.iter().for_each(|extent| self.discard(extent));
         }
+        self.count_saved(at.bucket, saved_bytes(&content.extents), 0)?;
         if content.extents_apart > 0 {
             for (row, value) in self.txn.rows_under(&key::extents(at, object))? {
                 let chunk: ExtentsRow = ashlar_types::decode(&value)?;
                 chunk.extents.iter().for_each(|extent| self.discard(extent));
+                self.count_saved(at.bucket, saved_bytes(&chunk.extents), 0)?;
                 self.txn.remove(row);
             }
         }

@@ -49,6 +49,7 @@ mod restored;
 mod retry;
 mod root;
 mod row;
+mod saved;
 mod search;
 mod split;
 mod step;

@@ -5,6 +5,7 @@
 use crate::change::Edit;
 use crate::content::read_inline;
 use crate::row::{ObjectContent, ObjectRow, PartRow, StoredContent};
+use crate::saved::saved_bytes;
 use crate::step::{Step, Stop};
 use crate::txn::Txn;
 use crate::{CatalogError, key};
@@ -38,6 +39,8 @@ impl Step<'_, '_> {
         self.next_generation();
         let old = self.txn.owned_content(owner)?.ok_or(MISSING)?;
         let mut extents = self.txn.extents_of(at, object, &old)?;
+        // Storing the content counts its extents again.
+        self.count_saved(at.bucket, saved_bytes(&extents), 0)?;
         extents.push(extent.clone());
         if old.extents_apart > 0 {
             for (row, _) in self.txn.rows_under(&key::extents(at, object))? {
@@ -48,7 +51,7 @@ impl Step<'_, '_> {
         let content = Content { extents, tail: Bytes::new() };
         self.set_content(owner, StoredContent::of(&content)?)?;
         self.store(owner, &content)?;
-        self.summarize_copy(at.bucket, copy)?;
+        self.summarize_copy(at.bucket, &copy.extents)?;
         Ok(Applied::Done)
     }
 

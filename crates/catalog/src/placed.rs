@@ -7,9 +7,9 @@
 //! *switches*, the target becomes the assigned disk. No shard is dropped in between (D4). Each step
 //! carries the group epoch on which it was decided, so a stale step is refused.
 
+use ashlar_types::devices::Table;
 use ashlar_types::{
-    ClusterMap, DiskId, DiskState, PgId, PlacementDiff, PlacementGroup, Profile, RootRefusal,
-    SlotMove,
+    ClusterMap, DiskId, DiskState, PgId, PlacementDiff, PlacementGroup, RootRefusal, SlotMove,
 };
 use std::collections::BTreeSet;
 
@@ -42,15 +42,16 @@ pub(crate) fn place(
     Ok(changed.iter().filter_map(|id| map.groups.get(id).cloned()).collect())
 }
 
-/// Adds groups for a profile and reopens its existing ones. Changes `map`, except for its epoch.
+/// Adds groups to `tables` and reopens their existing ones. Changes `map`, except for its epoch.
 /// Returns the changed groups, or the violated invariant.
-pub(crate) fn open_profile(
+pub(crate) fn open_tables(
     map: &mut ClusterMap,
-    profile: Profile,
+    tables: &[Table],
     added: &[PlacementGroup],
 ) -> Result<Vec<PlacementGroup>, String> {
     let mut changed = Vec::new();
-    let closed = map.groups.values_mut().filter(|group| group.profile == profile && !group.open);
+    let closed =
+        map.groups.values_mut().filter(|group| tables.contains(&group.table()) && !group.open);
     for group in closed {
         group.open = true;
         group.epoch = group.epoch.next();
@@ -58,8 +59,8 @@ pub(crate) fn open_profile(
     }
     for group in added {
         check_new(map, group)?;
-        if group.profile != profile || !group.open {
-            return Err(format!("{} is no open group of {profile}", group.id));
+        if !tables.contains(&group.table()) || !group.open {
+            return Err(format!("{} is no open group of {}", group.id, tables[0]));
         }
         map.groups.insert(group.id, group.clone());
         changed.push(group.clone());

@@ -392,6 +392,7 @@ impl Range {
             RangeOp::MarkLost(op) => self.step(txn).mark_lost(op),
             RangeOp::QueueOrphans { orphans } => self.queue_orphans(txn, orphans),
             RangeOp::Recode(op) => self.step(txn).recode(op),
+            RangeOp::MarkIncompressible(op) => self.step(txn).mark_incompressible(&op.0, &op.1),
             RangeOp::MoveInline(owner, copy) => self.step(txn).move_inline(owner, copy),
             RangeOp::Summary(op) => self.step(txn).summary(op),
             RangeOp::PrepareSplit(split) => self.prepare_split(split),

@@ -229,6 +229,11 @@ impl<'a> RangeReader<'a> {
                 let UsageRow { objects, bytes, .. } = row.unwrap_or_default();
                 Ok(RangeAnswer::Usage { objects, bytes })
             }
+            RangeQuery::SavedBytes(bucket) => {
+                self.overlapping(*bucket)?;
+                let row: Option<UsageRow> = self.txn.get(&key::usage(self.id(), *bucket))?;
+                Ok(RangeAnswer::SavedBytes(row.unwrap_or_default().saved))
+            }
             RangeQuery::Share { bucket } => {
                 self.overlapping(*bucket)?;
                 Ok(RangeAnswer::Share(self.share(*bucket)?))

@@ -1,4 +1,4 @@
-//! Re-encoding: replaces an extent with a copy of its content under another erasure code.
+//! Re-encoding: replaces an extent with a copy of its content in another layout.
 //!
 //! This is a compare-and-set. The copy was verified before it was proposed, so it has the extent's
 //! length and checksum. A concurrent write or delete wins, and the copy becomes garbage like the
@@ -7,7 +7,9 @@
 
 use crate::change::Edit;
 use crate::step::{Step, Stop};
-use ashlar_types::{Applied, Extent, Ownership, Recode, Refusal};
+use ashlar_types::{
+    Applied, Extent, ExtentOwner, Ownership, Recode, Refusal, STORAGE_POLICY_VERSIONS,
+};
 
 impl Step<'_, '_> {
     pub(crate) fn recode(&mut self, op: &Recode) -> Result<Applied, Stop> {
@@ -23,7 +25,30 @@ impl Step<'_, '_> {
         self.rename(&op.owner, op.extent.id, copy, Edit::Recode)?;
         self.discard(&op.extent);
         self.note_missing(copy, &op.owner);
-        self.summarize_copy(op.owner.at().bucket, &op.content)?;
+        self.count_saved(op.owner.at().bucket, op.extent.saved_bytes(), copy.saved_bytes())?;
+        self.summarize_copy(op.owner.at().bucket, &op.content.extents)?;
+        Ok(Applied::Done)
+    }
+
+    /// Changes only the record, so that no later scan examines the extent again.
+    pub(crate) fn mark_incompressible(
+        &mut self,
+        owner: &ExtentOwner,
+        seen: &Extent,
+    ) -> Result<Applied, Stop> {
+        if self.head.apply_version < STORAGE_POLICY_VERSIONS.ranges {
+            return Err(Refusal::Unsupported.into());
+        }
+        if !self.interval.contains(owner.at()) {
+            return Err(Refusal::OutsideRange.into());
+        }
+        if self.named(owner, seen.id)?.as_ref() != Some(seen) {
+            return Err(Refusal::ExtentChanged.into());
+        }
+        let marked = seen.clone().into_incompressible();
+        self.rename(owner, seen.id, &marked, Edit::Recode)?;
+        self.note_missing(&marked, owner);
+        self.summarize_copy(owner.at().bucket, &[marked])?;
         Ok(Applied::Done)
     }
 }

@@ -141,7 +141,10 @@ impl Reconciliation {
         }
         for (&bucket, usage) in &usage {
             rows.insert(key::usage(target.id, bucket), encode(usage));
-            *self.used.entry(bucket).or_default() += usage.used();
+            // Parts that wait to be freed count only as saved bytes, and may belong to a deleted bucket.
+            if (UsageRow { saved: 0, ..*usage }) != UsageRow::default() {
+                *self.used.entry(bucket).or_default() += usage.used();
+            }
         }
         let hash =
             rows.iter().fold(hash, |sum, (row, value)| sum.wrapping_add(row_hash(row, value)));
@@ -227,6 +230,7 @@ fn count_objects(view: &dyn View, interval: &Interval) -> Result<(Usage, u128), 
                 total.uploading += found.uploading;
                 total.hidden_objects += found.hidden_objects;
                 total.hidden_bytes += found.hidden_bytes;
+                total.saved += found.saved;
             }
             (Ok(_), None) => failure = Some(CatalogError::Inconsistent("malformed row key")),
             (Err(error), _) => failure = Some(error),

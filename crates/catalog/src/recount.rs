@@ -23,7 +23,8 @@ pub struct Recount {
     pub usage: Vec<WrongUsage>,
 }
 
-/// Objects and bytes of buckets, parts of open uploads included.
+/// Objects and bytes of buckets, parts of open uploads included. The bytes saved by compression are added, so that they are
+/// verified too.
 type Sums = BTreeMap<BucketId, (u64, u64)>;
 
 impl Recount {
@@ -139,10 +140,10 @@ impl Rows {
             let (objects, bytes) = self.counted.entry(bucket).or_default();
             // A corrupt row can contain any number.
             *objects = objects.saturating_add(found.objects);
-            *bytes = bytes.saturating_add(found.used());
+            *bytes = bytes.saturating_add(found.used()).saturating_add(found.saved);
         } else if row.starts_with(&key::of_range(family::USAGE, self.id)) {
             let usage: UsageRow = decode(value)?;
-            let told = (usage.objects, usage.used());
+            let told = (usage.objects, usage.used().saturating_add(usage.saved));
             self.told.insert(number(9).ok_or_else(malformed)?, told);
         }
         Ok(())

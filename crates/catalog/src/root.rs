@@ -48,6 +48,7 @@ mod setting_history;
 mod setting_logs;
 mod settings;
 mod site;
+mod storage_policy;
 mod topology;
 mod transfers;
 
@@ -64,6 +65,7 @@ pub fn first_id_at(index: u64) -> u64 {
 pub struct Root {
     head: RootHead,
     map: Arc<ClusterMap>,
+    policy: Arc<ashlar_types::storage_policy::StoragePolicy>,
     buckets: BTreeMap<String, Bucket>,
     bucket_index: bucket_index::BucketIndex,
     identities: identities::Identities,

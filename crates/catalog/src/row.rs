@@ -474,9 +474,13 @@ impl<'a> Version<'a> {
     }
 }
 
-/// The usage that a row of an object family adds. Only object versions and open uploads with
-/// counted parts add any.
+/// The usage that a row of an object family adds.
 pub(crate) fn counted(row: &[u8], value: &[u8]) -> Result<UsageRow, CatalogError> {
+    Ok(UsageRow { saved: crate::saved::saved_in_row(row, value)?, ..counted_sizes(row, value)? })
+}
+
+/// Only object versions and open uploads with counted parts have a size.
+fn counted_sizes(row: &[u8], value: &[u8]) -> Result<UsageRow, CatalogError> {
     let object = |bytes| UsageRow { objects: 1, bytes, ..UsageRow::default() };
     let owned_bytes = |value: &[u8]| match value {
         [6, ..] => Ok(Version::Current(&decode(value)?).owned_bytes()),
@@ -731,7 +735,7 @@ impl Versioned for KnownBucket {
 /// `n`: the usage of a bucket in this range.
 ///
 /// Format 1: no part of an open upload is counted. Format 2: some are. Format 3: with hidden
-/// versions.
+/// versions. Format 4: with compressed extents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 pub(crate) struct UsageRow {
     pub(crate) objects: u64,
@@ -741,6 +745,8 @@ pub(crate) struct UsageRow {
     /// The part of `objects` and `bytes` that only the history keeps.
     pub(crate) hidden_objects: u64,
     pub(crate) hidden_bytes: u64,
+    /// See [`crate::saved`].
+    pub(crate) saved: u64,
 }
 
 impl Serialize for UsageRow {
@@ -748,21 +754,32 @@ impl Serialize for UsageRow {
         match self.version() {
             1 => (self.objects, self.bytes).serialize(serializer),
             2 => (self.objects, self.bytes, self.uploading).serialize(serializer),
+            3 => {
+                let [counts @ .., _] = self.counts();
+                counts.serialize(serializer)
+            }
             _ => self.counts().serialize(serializer),
         }
     }
 }
 
-impl From<[u64; 5]> for UsageRow {
-    fn from([objects, bytes, uploading, hidden_objects, hidden_bytes]: [u64; 5]) -> Self {
-        Self { objects, bytes, uploading, hidden_objects, hidden_bytes }
+impl From<[u64; 6]> for UsageRow {
+    fn from([objects, bytes, uploading, hidden_objects, hidden_bytes, saved]: [u64; 6]) -> Self {
+        Self { objects, bytes, uploading, hidden_objects, hidden_bytes, saved }
     }
 }
 
 impl UsageRow {
     /// All fields, in order.
-    pub(crate) fn counts(&self) -> [u64; 5] {
-        [self.objects, self.bytes, self.uploading, self.hidden_objects, self.hidden_bytes]
+    pub(crate) fn counts(&self) -> [u64; 6] {
+        [
+            self.objects,
+            self.bytes,
+            self.uploading,
+            self.hidden_objects,
+            self.hidden_bytes,
+            self.saved,
+        ]
     }
 
     /// The bytes that count against a quota.
@@ -773,9 +790,12 @@ impl UsageRow {
 
 impl Versioned for UsageRow {
     const NAME: &'static str = "usage row";
-    const VERSION: u8 = 3;
+    const VERSION: u8 = 4;
 
     fn version(&self) -> u8 {
+        if self.saved > 0 {
+            return 4;
+        }
         if self.hidden_objects > 0 || self.hidden_bytes > 0 {
             return 3;
         }
@@ -788,6 +808,9 @@ impl Versioned for UsageRow {
         Some(match version {
             1 => whole(Self::NAME, version, body).map(|(objects, bytes)| row((objects, bytes, 0))),
             2 => whole(Self::NAME, version, body).map(row),
+            3 => whole(Self::NAME, version, body).map(|(counts, hidden_objects, hidden_bytes)| {
+                Self { hidden_objects, hidden_bytes, ..row(counts) }
+            }),
             _ => return None,
         })
     }

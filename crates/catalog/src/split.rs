@@ -176,7 +176,7 @@ pub(crate) fn bucket_of(row: &[u8]) -> Result<BucketId, CatalogError> {
 }
 
 /// The change of each of [`UsageRow::counts`].
-type Change = [i128; 5];
+type Change = [i128; 6];
 type Usages = BTreeMap<BucketId, Change>;
 
 /// The usage counters multiplied by `sign`.

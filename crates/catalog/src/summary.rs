@@ -16,7 +16,8 @@ use crate::step::{Step, Stop};
 use ashlar_types::lifecycle::Lifecycle;
 use ashlar_types::summary::{ScanStep, StorageSummary, SummaryOp};
 use ashlar_types::{
-    Applied, BucketId, Content, RangeId, Refusal, SCALE_VERSIONS, STORAGE_CLASSES, Versioned,
+    Applied, BucketId, Content, Extent, RangeId, Refusal, SCALE_VERSIONS, STORAGE_CLASSES,
+    Versioned,
 };
 use serde::{Deserialize, Serialize};
 
@@ -134,11 +135,11 @@ impl Step<'_, '_> {
     pub(crate) fn summarize_copy(
         &mut self,
         bucket: BucketId,
-        copy: &Content,
+        copies: &[Extent],
     ) -> Result<(), CatalogError> {
         let classes = STORAGE_CLASSES.iter().copied().filter_map(BucketId::of_class);
         self.widen_storage(bucket, |summary| {
-            summary.add(None, &copy.extents, 0);
+            summary.add(None, copies, 0);
             summary.changed_classes.extend(classes);
         })
     }

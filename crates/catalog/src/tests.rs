@@ -4,6 +4,7 @@ mod account_quotas;
 mod attributes;
 mod audit;
 pub(crate) mod changes;
+mod compression;
 mod consumers;
 mod cursor;
 mod deleted;

@@ -115,6 +115,25 @@ fn frames_cannot_be_moved_dropped_or_mixed() {
     assert!(!opens(1, &[&part[0], &part[1], &part[2]]), "another part");
 }
 
+#[test]
+fn a_compressed_frame_keeps_its_length_and_is_authenticated() {
+    let plain: Vec<u8> = (0..70_000_u32).map(|at| (at / 100).to_le_bytes()[0]).collect();
+    let (mut encryptor, mut input) =
+        (Encryptor::new(&key(1), [2; 16], 0, 0), Bytes::from(plain.clone()));
+    encryptor.enable_compression();
+    let stored = [encryptor.push(&mut input), encryptor.push(&mut input), encryptor.finish()];
+    let stored = Vec::from_iter(stored.into_iter().flatten()).concat();
+    assert_eq!(stored.len(), encrypt(&plain, 2, 0, usize::MAX).len());
+    assert!(stored[5000..65_520].iter().all(|&byte| byte == 0));
+    assert_eq!(decrypt(whole(key(1), 70_000), &stored, 999), (plain, true));
+    // The salt, the ciphertext, the padding, the length and the mark.
+    for place in [0, 20, 60_000, 65_520, 65_523, 65_535] {
+        let mut damaged = stored.clone();
+        damaged[place] ^= 1;
+        assert_eq!(decrypt(whole(key(1), 70_000), &damaged, 999), (Vec::new(), false), "{place}");
+    }
+}
+
 /// The expected values were computed from the format document with Python's `cryptography`.
 #[test]
 fn the_formats_keep_their_bytes() {

@@ -66,10 +66,11 @@ impl Geometry {
         Self { profile, cell_bytes: u64::from(cell_bytes), length }
     }
 
-    /// The geometry of a stored extent; `None` if its cell size is invalid.
+    /// The geometry of the stored bytes of an extent; `None` if its cell size is invalid.
     pub fn of(extent: &Extent) -> Option<Self> {
-        let is_possible = (1..=CELL_BYTES_MAX).contains(&extent.cell_bytes);
-        is_possible.then(|| Self::new(extent.profile, extent.cell_bytes, extent.length))
+        let cell_bytes = extent.stored_cell_bytes();
+        let is_possible = (1..=CELL_BYTES_MAX).contains(&cell_bytes);
+        is_possible.then(|| Self::new(extent.profile, cell_bytes, extent.stored_length()))
     }
 
     /// The geometry of a new extent: cells of the greatest size.

@@ -8,6 +8,7 @@ use ashlar_client::{
 use ashlar_types::feed::{FeedPage, FeedRequest};
 use ashlar_types::history::Past;
 use ashlar_types::search::{SearchPage, SearchQuery};
+use ashlar_types::storage_policy::Compression;
 use ashlar_types::{
     Applied, AttributeKind, Bucket, BucketId, BucketName, BucketSetting, Content, KeyPoint,
     ListEntry, ListObjects, ListVersions, PageWith, Piece, RangeAnswer, RangeOp, RangeQuery,
@@ -90,6 +91,8 @@ pub(crate) trait Cluster: Send + Sync + 'static {
         op: RangeOp,
     ) -> Result<Applied, Failure>;
     async fn writer(&self, bucket: BucketId, length: u64) -> Result<Self::Writer, Failure>;
+    /// Whether content of this bucket is compressed before it is encrypted.
+    fn compresses_encrypted(&self, bucket: BucketId) -> bool;
     fn open_read(&self) -> Self::Read;
     fn reader(
         &self,
@@ -117,12 +120,14 @@ pub(crate) trait Reader: Send + 'static {
     ) -> impl Future<Output = Result<Option<Bytes>, Failure>> + Send;
     fn has_buffered(&self) -> bool;
     fn release(&mut self);
+    fn release_frame(&mut self);
 }
 
 /// See [`Cluster::Writer`].
 #[async_trait]
 pub(crate) trait Writer: Send {
     type Ticket;
+    fn set_storage_class(&mut self, class: BucketId);
     async fn write(&mut self, bytes: Bytes) -> Result<(), Failure>;
     async fn suspend(&mut self) -> Result<Vec<Bytes>, Failure>;
     async fn resume(&mut self, batch: Option<u64>) -> Result<(), Failure>;
@@ -271,6 +276,10 @@ impl Cluster for Client {
         Self::writer(self, bucket, Some(length)).await
     }
 
+    fn compresses_encrypted(&self, bucket: BucketId) -> bool {
+        self.compression(bucket) == Compression::ZstdWithEncrypted
+    }
+
     fn open_read(&self) -> OpenRead {
         Self::open_read(self)
     }
@@ -310,11 +319,19 @@ impl Reader for ObjectReader {
     fn release(&mut self) {
         Self::release(self);
     }
+
+    fn release_frame(&mut self) {
+        Self::release_frame(self);
+    }
 }
 
 #[async_trait]
 impl Writer for ObjectWriter {
     type Ticket = Ticket;
+
+    fn set_storage_class(&mut self, class: BucketId) {
+        Self::set_storage_class(self, class);
+    }
 
     async fn write(&mut self, bytes: Bytes) -> Result<(), Failure> {
         Self::write(self, bytes).await

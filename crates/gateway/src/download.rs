@@ -118,6 +118,8 @@ impl<R: Reader> Download<R> {
                 let smaller = (self.consumed / 4).next_power_of_two().min(WINDOW_BYTES_MAX);
                 self.resize(0);
                 self.resize(smaller);
+            } else if self.consumed == 0 {
+                self.reader.release_frame();
             }
         } else if self.consumed < self.allowance {
             return;

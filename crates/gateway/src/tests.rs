@@ -96,6 +96,8 @@ impl Reader for FakeReader {
     }
 
     fn release(&mut self) {}
+
+    fn release_frame(&mut self) {}
 }
 
 impl Drop for FakeWriter {
@@ -175,6 +177,8 @@ fn pieces(content: &Content) -> Vec<Piece> {
 #[async_trait]
 impl Writer for FakeWriter {
     type Ticket = ();
+
+    fn set_storage_class(&mut self, _: BucketId) {}
 
     async fn write(&mut self, bytes: Bytes) -> Result<(), Failure> {
         self.bytes.extend_from_slice(&bytes);
@@ -449,6 +453,10 @@ impl Cluster for Fake {
         };
         state.objects.insert(at, (record, content));
         Ok(written)
+    }
+
+    fn compresses_encrypted(&self, _: BucketId) -> bool {
+        false
     }
 
     async fn writer(&self, _: BucketId, _: u64) -> Result<FakeWriter, Failure> {

@@ -32,6 +32,7 @@ const FAST_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) struct Transfer<'a, C: Cluster> {
     store: &'a Store<C>,
     bucket: BucketId,
+    class: Option<BucketId>,
     length: u64,
     md5: &'a mut BodyMd5,
     /// Created when it is first needed.
@@ -48,17 +49,24 @@ impl<'a, C: Cluster> Transfer<'a, C> {
     /// Reads `body` to its end and sends its shards. Returns the writer, and the memory to hold until the write is committed.
     pub(crate) async fn run(
         store: &'a Store<C>,
-        bucket: BucketId,
+        (bucket, class): (BucketId, Option<BucketId>),
         body: &mut Upload,
         md5: &'a mut BodyMd5,
     ) -> Result<(C::Writer, Option<Permit>), Failure> {
         let (mut encryptor, speed) = (body.take_encryptor(), Speed::default());
         let length = if encryptor.is_some() { stored_length(body.length()) } else { body.length() };
+        if let Some(encryptor) = &mut encryptor
+            && length > INLINE_BYTES_MAX as u64
+            && store.cluster.compresses_encrypted(bucket)
+        {
+            encryptor.enable_compression();
+        }
         let may_spool = length > INLINE_BYTES_MAX as u64 && !body.is_copied();
         let queue = store.spool.as_ref().filter(|_| may_spool).map(|spool| spool.queue());
         let mut transfer = Self {
             store,
             bucket,
+            class,
             length,
             md5,
             writer: None,
@@ -172,7 +180,9 @@ impl<'a, C: Cluster> Transfer<'a, C> {
             Some(writer) => writer,
             None => {
                 let writer = self.store.cluster.writer(self.bucket, self.length).await;
-                self.writer.insert(Box::new(writer.map_err(translate)?))
+                let writer = self.writer.insert(Box::new(writer.map_err(translate)?));
+                self.class.into_iter().for_each(|class| writer.set_storage_class(class));
+                writer
             }
         };
         let (Some(queue), Some(_)) = (&mut self.queue, self.spooled.take()) else { return Ok(()) };

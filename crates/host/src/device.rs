@@ -12,6 +12,13 @@ pub(crate) fn of(path: &Path) -> Option<u64> {
     Some(machine() ^ whole.unwrap_or(number))
 }
 
+/// See [`crate::Disk::is_rotational`]. A volume on several devices is rotational if any of them is.
+pub(crate) fn is_rotational(path: &Path) -> Option<bool> {
+    let entry = lowest_entry(path.metadata().ok()?.dev());
+    let entry = entry.or_else(|| lowest_entry(mount_source(path)?))?;
+    Some(fs::read_to_string(entry.join("queue/rotational")).ok()?.trim() == "1")
+}
+
 /// Distinguishes the device numbers of different machines. Containers share it with their host.
 fn machine() -> u64 {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
@@ -20,12 +27,17 @@ fn machine() -> u64 {
     boot.unwrap_or_else(|| u64::from(std::process::id()) << 32)
 }
 
+/// The directory in `/sys` of the whole device.
 #[allow(clippy::useless_conversion, reason = "the type of a device number depends on the system")]
-fn whole_device(number: u64) -> Option<u64> {
+fn lowest_entry(number: u64) -> Option<PathBuf> {
     let number = number.try_into().ok()?;
     let entry = fs::canonicalize(format!("/sys/dev/block/{}:{}", major(number), minor(number)));
-    let lowest = std::iter::successors(entry.ok(), |entry| underlying(entry)).last()?;
-    let text = fs::read_to_string(lowest.join("dev")).ok()?;
+    std::iter::successors(entry.ok(), |entry| underlying(entry)).last()
+}
+
+#[allow(clippy::useless_conversion, reason = "the type of a device number depends on the system")]
+fn whole_device(number: u64) -> Option<u64> {
+    let text = fs::read_to_string(lowest_entry(number)?.join("dev")).ok()?;
     let (major, minor) = text.trim().split_once(':')?;
     makedev(major.parse().ok()?, minor.parse().ok()?).try_into().ok()
 }

@@ -131,6 +131,10 @@ pub trait Disk: Send + Sync {
     fn device(&self, path: &Path) -> Option<u64> {
         self.file_system(path)
     }
+    /// Whether the system reports that `path` is on a hard disk. `None`: unknown.
+    fn is_rotational(&self, _path: &Path) -> Option<bool> {
+        None
+    }
     /// The directories on which a file system is mounted. Empty if unknown. Accesses none of them.
     fn mount_points(&self) -> Vec<PathBuf> {
         Vec::new()
@@ -307,6 +311,10 @@ impl Disk for RealDisk {
 
     fn device(&self, path: &Path) -> Option<u64> {
         crate::device::of(path)
+    }
+
+    fn is_rotational(&self, path: &Path) -> Option<bool> {
+        crate::device::is_rotational(path)
     }
 
     fn mount_points(&self) -> Vec<PathBuf> {

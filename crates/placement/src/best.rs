@@ -36,7 +36,7 @@ impl Planner<'_> {
 
 /// How many bytes of objects fit in the open groups of `profile` before the first disk is full.
 pub fn usable_bytes(map: &ClusterMap, profile: Profile, reserve_bytes: u64) -> u64 {
-    let groups = || map.groups_of(profile).filter(|group| group.open);
+    let groups = || map.groups_in(profile.into()).filter(|group| group.open);
     let mut slots = std::collections::BTreeMap::new();
     for home in groups().flat_map(|group| &group.homes) {
         *slots.entry(home).or_insert(0_u64) += 1;

@@ -1,12 +1,13 @@
 //! Chooses the placement group for a new extent.
 //!
-//! A hash ring orders the open groups of a profile by the extent's id, and the first group that
+//! A hash ring orders the open groups of a table by the extent's id, and the first group that
 //! accepts the extent is chosen. A group accepts a smaller fraction of extents as its fullest disk
 //! fills, which bounds the load. Slow disks are avoided if a group without them is near the front
 //! of the order. The chooser is rebuilt for each map epoch, but a ring only when groups open or
 //! close.
 
 use crate::ring::{Fixed, Ring, score};
+use ashlar_types::devices::Table;
 use ashlar_types::{ClusterMap, DiskId, ExtentId, PlacementGroup, Profile};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,10 +22,10 @@ const AMPLE_FREE_PER_MILLE: PerMille = 500;
 /// further would concentrate all load on a few groups when such groups are much rarer.
 const SEARCHED_GROUPS_MAX: usize = 64;
 
-/// The open groups of a cluster map, with one hash ring per profile.
-pub struct Chooser(BTreeMap<Profile, OpenGroups>);
+/// The open groups of a cluster map, with one hash ring per table.
+pub struct Chooser(BTreeMap<Table, OpenGroups>);
 
-/// The open groups of one profile.
+/// The open groups of one table.
 struct OpenGroups {
     /// Sorted by id.
     groups: Vec<PlacementGroup>,
@@ -63,47 +64,53 @@ impl Chooser {
     /// map changes several times a second while data moves.
     #[must_use]
     pub fn follow(&self, map: &ClusterMap) -> Self {
-        let mut open: BTreeMap<Profile, Vec<PlacementGroup>> = BTreeMap::new();
+        let mut open: BTreeMap<Table, Vec<PlacementGroup>> = BTreeMap::new();
         for group in map.groups.values().filter(|group| group.open) {
-            open.entry(group.profile).or_default().push(group.clone());
+            open.entry(group.table()).or_default().push(group.clone());
         }
-        let with_ring = |(profile, groups): (Profile, Vec<PlacementGroup>)| {
-            (profile, OpenGroups::new(groups, self.0.get(&profile)))
+        let with_ring = |(table, groups): (Table, Vec<PlacementGroup>)| {
+            (table, OpenGroups::new(groups, self.0.get(&table)))
         };
         Self(open.into_iter().map(with_ring).collect())
     }
 
-    /// The profiles that have open groups.
+    /// The profiles that have open groups on all disks.
     pub fn profiles(&self) -> impl Iterator<Item = Profile> {
-        self.0.keys().copied()
+        self.0.keys().filter(|table| table.device.is_none()).map(|table| table.profile)
     }
 
-    /// The open groups of a profile, in order of preference for `extent`.
+    /// Whether a table has open groups.
+    pub fn has(&self, table: Table) -> bool {
+        self.0.contains_key(&table)
+    }
+
+    /// The open groups of a table, in order of preference for `extent`.
     pub fn preference(
         &self,
         extent: ExtentId,
-        profile: Profile,
+        table: impl Into<Table>,
     ) -> impl Iterator<Item = &PlacementGroup> {
         let item = Fixed(extent.to_bytes());
-        self.0.get(&profile).into_iter().flat_map(move |open| {
+        self.0.get(&table.into()).into_iter().flat_map(move |open| {
             let group = move |&index: &usize| &open.groups[index];
             open.ring.preference(item).map(group)
         })
     }
 
     /// Chooses the group for a new extent, preferring groups with the most live disks. Returns
-    /// `None` if no group of the profile has free space and `acks_min` live disks.
+    /// `None` if no group of the table has free space and `acks_min` live disks.
     pub fn choose(
         &self,
         extent: ExtentId,
-        profile: Profile,
+        table: impl Into<Table>,
         live: &dyn Fn(DiskId) -> bool,
         free: &dyn Fn(DiskId) -> PerMille,
     ) -> Option<&PlacementGroup> {
-        let mut known = BTreeMap::new();
+        let table: Table = table.into();
+        let (profile, mut known) = (table.profile, BTreeMap::new());
         let mut live = |disk: &DiskId| *known.entry(*disk).or_insert_with(|| live(*disk));
         let mut most = 0;
-        for group in &self.0.get(&profile)?.groups {
+        for group in &self.0.get(&table)?.groups {
             most = written(group).filter(&mut live).count().max(most);
             if most == group.homes.len() {
                 break;
@@ -113,7 +120,7 @@ impl Chooser {
             return None;
         }
         let mut second: Option<(usize, PerMille, &PlacementGroup)> = None;
-        for group in self.preference(extent, profile) {
+        for group in self.preference(extent, table) {
             let lives: Vec<DiskId> = written(group).filter(&mut live).collect();
             let (count, free_space) = (lives.len(), lives.into_iter().map(free).min().unwrap_or(0));
             if free_space == 0 || count < usize::from(profile.acks_min()) {
@@ -143,12 +150,12 @@ impl Chooser {
         &self,
         slow: &BTreeSet<DiskId>,
         extent: ExtentId,
-        profile: Profile,
+        table: impl Into<Table>,
         live: &dyn Fn(DiskId) -> bool,
         free: &dyn Fn(DiskId) -> PerMille,
     ) -> Option<&PlacementGroup> {
         let mut emptiest: Option<(PerMille, &PlacementGroup)> = None;
-        for group in self.preference(extent, profile).take(SEARCHED_GROUPS_MAX) {
+        for group in self.preference(extent, table).take(SEARCHED_GROUPS_MAX) {
             let free_space = written(group).map(free).min().unwrap_or(0);
             if free_space == 0 || !written(group).all(|disk| !slow.contains(&disk) && live(disk)) {
                 continue;
@@ -191,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_ring_is_built_anew_only_when_groups_open_or_close() {
-        let ring = |chooser: &Chooser| chooser.0[&Profile::RS_1_0].ring.clone();
+        let ring = |chooser: &Chooser| chooser.0[&Table::from(Profile::RS_1_0)].ring.clone();
         let before = Chooser::new(&map_of(3, DiskId(1)));
         let moved = before.follow(&map_of(3, DiskId(2)));
         assert!(Arc::ptr_eq(&ring(&before), &ring(&moved)));

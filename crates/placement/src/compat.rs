@@ -1,7 +1,8 @@
-//! Released functions that assume a separate device for each disk.
+//! Released functions that assume a separate device for each disk, and no device classes.
 
+use crate::domains::Domains;
 use crate::{DrainForecast, Planner, Settings, Survived};
-use ashlar_types::{ClusterMap, DiskId, PlacementDiff, Profile};
+use ashlar_types::{ClusterMap, DiskId, PgId, PlacementDiff, PlacementGroup, Profile, Slot};
 use std::collections::BTreeSet;
 
 /// [`Planner::extend`] for disks on separate devices.
@@ -31,4 +32,24 @@ pub fn drain_forecast(
 /// [`Planner::survived`] for disks on separate devices.
 pub fn survived(map: &ClusterMap, profile: Profile) -> Option<Survived> {
     Planner::separate(map).survived(profile)
+}
+
+/// [`Planner::groups_for`] for one profile. `None` if there are too few disks.
+pub fn groups_for(
+    map: &ClusterMap,
+    profile: Profile,
+    settings: &Settings,
+) -> Option<Vec<PlacementGroup>> {
+    let planner = Planner::separate(map);
+    Domains::of(planner).bounds(profile).map(|_| planner.groups_for(&[profile.into()], settings))
+}
+
+/// [`Planner::elsewhere`] for disks on separate devices.
+pub fn elsewhere(
+    map: &ClusterMap,
+    id: PgId,
+    slot: Slot,
+    takes: &dyn Fn(DiskId) -> bool,
+) -> Option<DiskId> {
+    Planner::separate(map).elsewhere(id, slot, takes)
 }

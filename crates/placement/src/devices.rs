@@ -1,17 +1,49 @@
-//! Disks that share a physical device. Nodes report this while they run, because mounts change; the map does not store it.
+//! What the map does not store about disks: which share a physical device, and their classes. Nodes report the former while
+//! they run, because mounts change.
 
 use crate::sizes::{EMPTY, SlotSizes};
+use ashlar_types::devices::DeviceClass;
 use ashlar_types::{ClusterMap, DiskId};
 use std::collections::BTreeMap;
 
-/// Groups disks by device. By default each disk has its own.
+/// Groups disks by device and by class. By default each disk has its own device, and no class.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Devices(BTreeMap<DiskId, DiskId>);
+pub struct Devices {
+    shared: BTreeMap<DiskId, DiskId>,
+    classes: BTreeMap<DiskId, DeviceClass>,
+}
 
 impl Devices {
     /// The failure domain of a disk, represented by the lowest ID on its device.
     pub fn of(&self, disk: DiskId) -> DiskId {
-        self.0.get(&disk).copied().unwrap_or(disk)
+        self.shared.get(&disk).copied().unwrap_or(disk)
+    }
+
+    /// Sets the classes of the disks.
+    #[must_use]
+    pub fn with_classes(self, classes: BTreeMap<DiskId, DeviceClass>) -> Self {
+        Self { classes, ..self }
+    }
+
+    /// The classes as far as the groups of `map` show them, if `old` is to be replaced. A disk of its node that has no slots yet
+    /// is taken for the replacement, which inherits its class.
+    pub fn for_replacement(map: &ClusterMap, old: DiskId) -> Self {
+        let mut classes = BTreeMap::new();
+        for group in map.groups.values() {
+            let disks = group.profile.slots().flat_map(|slot| group.places(slot));
+            classes.extend(disks.filter_map(|disk| Some((disk, group.id.device()?))));
+        }
+        if let Some((&class, old)) = classes.get(&old).zip(map.disks.get(&old)) {
+            let is_empty = |disk: DiskId| !map.groups.values().any(|group| group.names(disk));
+            let new = map.disks.values().filter(|disk| disk.node == old.node && is_empty(disk.id));
+            classes.extend(new.map(|disk| (disk.id, class)));
+        }
+        Self::default().with_classes(classes)
+    }
+
+    /// Whether a disk can hold slots of groups that are restricted to `class`.
+    pub fn is_in(&self, disk: DiskId, class: Option<DeviceClass>) -> bool {
+        class.is_none_or(|class| self.classes.get(&disk) == Some(&class))
     }
 }
 
@@ -20,7 +52,8 @@ impl FromIterator<(DiskId, u64)> for Devices {
         let mut lowest = BTreeMap::new();
         let reports = BTreeMap::from_iter(reports).into_iter();
         let domains = reports.map(|(disk, device)| (disk, *lowest.entry(device).or_insert(disk)));
-        Self(domains.filter(|(disk, domain)| disk != domain).collect())
+        let shared = domains.filter(|(disk, domain)| disk != domain).collect();
+        Self { shared, classes: BTreeMap::new() }
     }
 }
 
@@ -45,7 +78,7 @@ impl<'a> Planner<'a> {
     }
 
     pub(crate) fn separate(map: &'a ClusterMap) -> Self {
-        static SEPARATE: Devices = Devices(BTreeMap::new());
+        static SEPARATE: Devices = Devices { shared: BTreeMap::new(), classes: BTreeMap::new() };
         Self::new(map, &SEPARATE)
     }
 }

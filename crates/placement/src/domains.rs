@@ -10,6 +10,7 @@
 //! third, whatever its capacity.
 
 use crate::devices::Planner;
+use ashlar_types::devices::DeviceClass;
 use ashlar_types::{DiskId, DiskState, NodeId, Profile};
 use std::collections::BTreeMap;
 
@@ -48,11 +49,20 @@ pub(crate) struct Bounds {
 
 impl Domains {
     /// The healthy disks of a map.
-    pub(crate) fn of(Planner { map, devices, .. }: Planner<'_>) -> Self {
+    pub(crate) fn of(planner: Planner<'_>) -> Self {
+        Self::of_class(planner, None)
+    }
+
+    /// The healthy disks that groups on `class` can use.
+    pub(crate) fn of_class(
+        Planner { map, devices, .. }: Planner<'_>,
+        class: Option<DeviceClass>,
+    ) -> Self {
         let mut domains = Self::default();
         let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
         let mut nodes: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for disk in map.disks.values().filter(|disk| disk.state == DiskState::Healthy) {
+        let healthy = map.disks.values().filter(|disk| disk.state == DiskState::Healthy);
+        for disk in healthy.filter(|disk| devices.is_in(disk.id, class)) {
             let Some(node) = map.nodes.get(&disk.node) else { continue };
             let zone = *zones.entry(&node.zone).or_insert_with(|| {
                 domains.zones.push(Vec::new());

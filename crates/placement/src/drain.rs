@@ -47,8 +47,9 @@ impl Planner<'_> {
         }
         let mut forecast = DrainForecast::default();
         // Plan only the required moves, without rebalancing.
-        let mut leaving = moves(Planner { map: &after, ..self }, Balance::Never, takes);
-        leaving.extend(to_replacements(&after, &|disk| disks.contains(&disk), takes));
+        let planner = Planner { map: &after, ..self };
+        let mut leaving = moves(planner, Balance::Never, takes);
+        leaving.extend(to_replacements(planner, &|disk| disks.contains(&disk), takes));
         for (id, slot, to) in leaving {
             let Some(group) = after.groups.get_mut(&id) else { continue };
             let home = &mut group.homes[usize::from(slot.0)];

@@ -10,6 +10,7 @@ use crate::domains::{Domains, count};
 use crate::fill::{Fill, Transfer};
 use crate::givers::Givers;
 use crate::solver::Solver;
+use ashlar_types::devices::Table;
 use ashlar_types::{ClusterMap, DiskId, Epoch, PgId, PlacementDiff, PlacementGroup, Profile, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,22 +87,46 @@ impl Planner<'_> {
 
     fn extend_tables(self, settings: &Settings, evens_writes: bool) -> Option<PlacementDiff> {
         let map = self.map;
-        let domains = Domains::of(self);
         let tables = Tables::wanted(map, settings);
         let mut next = next_id(map);
         let mut added = Vec::new();
-        for profile in tables.profiles() {
-            let Some(mut solver) = Solver::new(&domains, profile, open_groups(map, profile)) else {
-                continue;
-            };
-            append(&mut solver, profile, settings, evens_writes, &mut next, &mut added);
+        for table in tables.profiles().map(Table::from).chain(class_tables(map)) {
+            let domains = Domains::of_class(self, table.device);
+            let open = map.groups_in(table).filter(|group| group.open);
+            let Some(mut solver) = Solver::new(&domains, table.profile, open) else { continue };
+            append(&mut solver, table, settings, evens_writes, &mut next, &mut added);
         }
-        let is_old = |group: &&PlacementGroup| group.open && !tables.uses(group.profile);
+        // The root closes the groups of a device class when it removes their last rule.
+        let is_old = |group: &&PlacementGroup| {
+            group.open && group.id.device().is_none() && !tables.uses(group.profile)
+        };
         let closed: Vec<PgId> = map.groups.values().filter(is_old).map(|group| group.id).collect();
         let wide = tables.wide.filter(|_| tables.wide != map.wide);
         let idle = added.is_empty() && closed.is_empty() && wide.is_none();
         (!idle).then_some(PlacementDiff { base: map.epoch, wide, added, moved: Vec::new(), closed })
     }
+
+    /// The groups that must be added before content can use `tables`. They are appended as by [`Planner::extend`], counting the
+    /// existing groups, open or closed. A table that has too few disks gets none.
+    pub fn groups_for(self, tables: &[Table], settings: &Settings) -> Vec<PlacementGroup> {
+        let (mut next, mut added) = (next_id(self.map), Vec::new());
+        for &table in tables {
+            let domains = Domains::of_class(self, table.device);
+            if let Some(mut solver) =
+                Solver::new(&domains, table.profile, self.map.groups_in(table))
+            {
+                append(&mut solver, table, settings, false, &mut next, &mut added);
+            }
+        }
+        added
+    }
+}
+
+/// The tables on device classes that are in use, and three copies on each of those classes.
+fn class_tables(map: &ClusterMap) -> BTreeSet<Table> {
+    let groups = map.groups.values().filter(|group| group.open && group.id.device().is_some());
+    let with_copies = |table: Table| [table, Table::new(Profile::RS_1_2, table.device)];
+    groups.map(PlacementGroup::table).flat_map(with_copies).collect()
 }
 
 /// Divides the result of [`Planner::extend`] into consecutive changes that each add at most `groups_max` groups. Only the last one
@@ -117,30 +142,11 @@ pub fn in_steps(mut diff: PlacementDiff, groups_max: usize) -> Vec<PlacementDiff
     steps
 }
 
-/// The groups that must be added before a bucket can use `profile`. They are appended as by
-/// [`Planner::extend`], counting the profile's existing groups, open or closed. `None` if there are
-/// too few disks.
-pub fn groups_for(
-    map: &ClusterMap,
-    profile: Profile,
-    settings: &Settings,
-) -> Option<Vec<PlacementGroup>> {
-    let domains = Domains::of(Planner::separate(map));
-    let mut solver = Solver::new(&domains, profile, map.groups_of(profile))?;
-    let mut added = Vec::new();
-    append(&mut solver, profile, settings, false, &mut next_id(map), &mut added);
-    Some(added)
-}
-
 fn next_id(map: &ClusterMap) -> u32 {
     map.groups.last_key_value().map_or(0, |(id, _)| id.0 + 1).max(map.group_floor.0)
 }
 
-fn open_groups(map: &ClusterMap, profile: Profile) -> impl Iterator<Item = &PlacementGroup> {
-    map.groups_of(profile).filter(|group| group.open)
-}
-
-/// The profiles that should have open groups. A profile chosen by cluster size only ever widens,
+/// The profiles that should have open groups on all disks. A profile chosen by cluster size only ever widens,
 /// because a temporary loss of disks must not weaken new extents.
 struct Tables {
     wide: Option<Profile>,
@@ -155,7 +161,9 @@ impl Tables {
         let (wide, small) = (by_size.first().copied(), by_size.last().copied());
         let is_asked_for = |wide: &Profile| settings.wide == Some(*wide);
         let wider = |new: &Profile| map.wide.is_none_or(|now| new.width() > now.width());
-        let is_small = |group: &&PlacementGroup| group.open && map.is_for_small(group.profile);
+        let is_small = |group: &&PlacementGroup| {
+            group.open && group.id.device().is_none() && map.is_for_small(group.profile)
+        };
         let small_now = map.groups.values().filter(is_small);
         Self {
             wide: wide.filter(|wide| is_asked_for(wide) || wider(wide)).or(map.wide),
@@ -182,7 +190,7 @@ impl Tables {
 /// and every disk has at least its share of a table of that size.
 fn append(
     solver: &mut Solver<'_>,
-    profile: Profile,
+    Table { profile, device, .. }: Table,
     settings: &Settings,
     evens_writes: bool,
     next: &mut u32,
@@ -193,8 +201,9 @@ fn append(
     let base = slots_a_disk.saturating_mul(disks).div_ceil(width);
     let (first, most) = (*next, base.saturating_mul(GROWTH_MAX));
     let mut add = |solver: &mut Solver<'_>| {
-        let (id, homes) = (PgId(*next), solver.fill(PgId(*next)));
-        *next += 1;
+        let id = PgId(*next).next_on(device);
+        let homes = solver.fill(id);
+        *next = id.0 + 1;
         PlacementGroup { id, profile, epoch: Epoch(1), homes, moving: None, open: true }
     };
     while solver.groups() < base
@@ -244,18 +253,19 @@ pub(crate) fn moves(
     balance: Balance<'_>,
     takes: &dyn Fn(DiskId) -> bool,
 ) -> Vec<(PgId, Slot, DiskId)> {
-    let (map, domains) = (planner.map, Domains::of(planner));
-    let used: BTreeSet<Profile> = map.groups.values().map(|group| group.profile).collect();
+    let map = planner.map;
+    let used: BTreeSet<Table> = map.groups.values().map(PlacementGroup::table).collect();
     let mut moved = Vec::new();
-    for profile in used {
-        let Some(mut solver) = Solver::new(&domains, profile, map.groups_of(profile)) else {
+    for table in used {
+        let domains = Domains::of_class(planner, table.device);
+        let Some(mut solver) = Solver::new(&domains, table.profile, map.groups_in(table)) else {
             continue;
         };
         solver.only_to(takes);
-        let mut table = Table::of(map, profile, &solver);
+        let mut homes = Homes::of(map, table, &solver);
         let mut moves = BTreeMap::new();
-        let mut fill = Fill::new(&solver, planner.sizes, &table.0);
-        table.leave(map, &mut solver, &mut fill, &mut moves);
+        let mut fill = Fill::new(&solver, planner.sizes, &homes.0);
+        homes.leave(map, &mut solver, &mut fill, &mut moves);
         if let Balance::Filling(is_filling) = balance {
             let mut is_due = false;
             for at in 0..solver.disks() {
@@ -266,7 +276,7 @@ pub(crate) fn moves(
                 }
             }
             if is_due {
-                table.even_out(map, &mut solver, &mut fill, &mut moves);
+                homes.even_out(map, &mut solver, &mut fill, &mut moves);
             }
         }
         let disk = |at: usize| solver.disk(at);
@@ -279,20 +289,20 @@ pub(crate) fn moves(
 /// once.
 type Moves = BTreeMap<(PgId, usize), usize>;
 
-/// The planned disks of each group of a profile, as solver indices. `None` is a disk that is no
-/// longer healthy.
+/// The planned disks of each group of a table, as solver indices. `None` is a disk that is no
+/// longer healthy, or no longer in the table's class.
 ///
 /// A group moves one slot at a time, in any order. A slot is therefore never sent to a disk that
 /// another slot of its group has yet to leave: that move might run first, and the root would reject
 /// it.
-struct Table(BTreeMap<PgId, Vec<Option<usize>>>);
+struct Homes(BTreeMap<PgId, Vec<Option<usize>>>);
 
-impl Table {
-    fn of(map: &ClusterMap, profile: Profile, solver: &Solver<'_>) -> Self {
+impl Homes {
+    fn of(map: &ClusterMap, table: Table, solver: &Solver<'_>) -> Self {
         let homes = |group: &PlacementGroup| {
             group.homes.iter().map(|&disk| solver.index_of(disk)).collect()
         };
-        Self(map.groups_of(profile).map(|group| (group.id, homes(group))).collect())
+        Self(map.groups_in(table).map(|group| (group.id, homes(group))).collect())
     }
 
     /// Reassigns the slots of unhealthy disks, and slots that exceed the current bounds for a

@@ -1,19 +1,27 @@
-//! Moves for groups that are wider than the number of healthy disks, which the solver cannot place.
+//! Moves for groups that are wider than the number of healthy disks in their class, which the solver cannot place.
 //!
 //! This happens when several disks of a small cluster have failed and only some have been replaced. The new disk then
 //! takes the slots of the disk that it replaces, and not a mixture from all failed ones, so that the replacement ends.
 
-use ashlar_types::{ClusterMap, Disk, DiskId, DiskState, PgId, Slot};
+use crate::devices::Planner;
+use ashlar_types::{Disk, DiskId, DiskState, PgId, Slot};
+use std::collections::BTreeMap;
 
 pub(crate) fn to_replacements(
-    map: &ClusterMap,
+    Planner { map, devices, .. }: Planner<'_>,
     is_replaced: &dyn Fn(DiskId) -> bool,
     takes: &dyn Fn(DiskId) -> bool,
 ) -> Vec<(PgId, Slot, DiskId)> {
-    let healthy: Vec<&Disk> =
-        map.disks.values().filter(|disk| disk.state == DiskState::Healthy).collect();
-    let mut moves = Vec::new();
-    for group in map.groups.values().filter(|group| group.homes.len() > healthy.len()) {
+    let (mut by_class, mut moves) = (BTreeMap::new(), Vec::new());
+    for group in map.groups.values() {
+        let class = group.id.device();
+        let healthy: &Vec<&Disk> = by_class.entry(class).or_insert_with(|| {
+            let healthy = map.disks.values().filter(|disk| disk.state == DiskState::Healthy);
+            healthy.filter(|disk| devices.is_in(disk.id, class)).collect()
+        });
+        if group.homes.len() <= healthy.len() {
+            continue;
+        }
         let mut free = healthy.clone();
         free.retain(|disk| !group.names(disk.id) && takes(disk.id));
         let homes = group.profile.slots().zip(&group.homes);

@@ -126,28 +126,23 @@ fn cancellations(map: &ClusterMap) -> impl Iterator<Item = SlotMove> {
     })
 }
 
-/// A new target for a move whose target accepts no more shards: another disk, or else the slot's
-/// current disk if that accepts shards.
-pub fn elsewhere(
-    map: &ClusterMap,
-    id: PgId,
-    slot: Slot,
-    takes: &dyn Fn(DiskId) -> bool,
-) -> Option<DiskId> {
-    let group = map.groups.get(&id)?;
-    let target = group.target(slot)?;
-    let mut after = settled(map);
-    if let Some(disk) = after.disks.get_mut(&target) {
-        disk.state = DiskState::Draining;
-    }
-    // Plan only the required moves, without rebalancing.
-    let mut leaving = moves(Planner::separate(&after), Balance::Never, takes).into_iter();
-    let other = leaving.find_map(|(of, at, to)| ((of, at) == (id, slot)).then_some(to));
-    let home = group.homes.get(usize::from(slot.0)).copied();
-    other.or_else(|| home.filter(|&home| takes(home)))
-}
-
 impl Planner<'_> {
+    /// A new target for a move whose target accepts no more shards: another disk, or else the slot's
+    /// current disk if that accepts shards.
+    pub fn elsewhere(self, id: PgId, slot: Slot, takes: &dyn Fn(DiskId) -> bool) -> Option<DiskId> {
+        let group = self.map.groups.get(&id)?;
+        let target = group.target(slot)?;
+        let mut after = settled(self.map);
+        if let Some(disk) = after.disks.get_mut(&target) {
+            disk.state = DiskState::Draining;
+        }
+        // Plan only the required moves, without rebalancing.
+        let mut leaving = moves(Planner { map: &after, ..self }, Balance::Never, takes).into_iter();
+        let other = leaving.find_map(|(of, at, to)| ((of, at) == (id, slot)).then_some(to));
+        let home = group.homes.get(usize::from(slot.0)).copied();
+        other.or_else(|| home.filter(|&home| takes(home)))
+    }
+
     /// Whether any slot move is running or needed.
     pub fn are_moves_left(self) -> bool {
         let map = self.map;
@@ -249,8 +244,9 @@ fn wanted(
     let is_filling = |disk| targets.contains(&disk) || is_filling(disk);
     let balance = Balance::Filling(&is_filling);
     let settled = settled(map);
-    let mut wanted = moves(Planner { map: &settled, ..planner }, balance, takes);
-    wanted.extend(to_replacements(&settled, is_replaced, takes));
+    let planner = Planner { map: &settled, ..planner };
+    let mut wanted = moves(planner, balance, takes);
+    wanted.extend(to_replacements(planner, is_replaced, takes));
     wanted
 }
 

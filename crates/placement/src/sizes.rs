@@ -1,6 +1,7 @@
 //! The size of the slots of each placement group. Disks report it while they run; the map does not store it.
 
-use ashlar_types::{ClusterMap, DiskId, PgId, Profile, Slot};
+use ashlar_types::devices::Table;
+use ashlar_types::{ClusterMap, DiskId, PgId, Slot};
 use std::collections::BTreeMap;
 
 /// Bytes per slot, by group. All slots of a group have the same size. By default every group is empty.
@@ -33,26 +34,26 @@ impl SlotSizes {
     }
 
     /// Applies the reports of some disks. The largest slot stands for its group, because others may await repair. A group
-    /// without a report keeps its size, or else gets the average of its profile.
+    /// without a report keeps its size, or else gets the average of its table.
     #[must_use]
     pub fn updated(
         &self,
         map: &ClusterMap,
         reports: &BTreeMap<DiskId, BTreeMap<(PgId, Slot), u64>>,
     ) -> Self {
-        let (mut sizes, mut totals) = (BTreeMap::new(), BTreeMap::<Profile, (u64, u64)>::new());
+        let (mut sizes, mut totals) = (BTreeMap::new(), BTreeMap::<Table, (u64, u64)>::new());
         for group in map.groups.values() {
             let reported = group.profile.slots().zip(&group.homes).filter_map(|(slot, home)| {
                 Some(reports.get(home)?.get(&(group.id, slot)).copied().unwrap_or(0))
             });
             if let Some(bytes) = reported.max().or_else(|| self.0.get(&group.id).copied()) {
                 sizes.insert(group.id, bytes);
-                let (sum, groups) = totals.entry(group.profile).or_default();
+                let (sum, groups) = totals.entry(group.table()).or_default();
                 (*sum, *groups) = (sum.saturating_add(bytes), *groups + 1);
             }
         }
         for group in map.groups.values() {
-            if let Some((sum, groups)) = totals.get(&group.profile) {
+            if let Some((sum, groups)) = totals.get(&group.table()) {
                 sizes.entry(group.id).or_insert(sum / groups);
             }
         }

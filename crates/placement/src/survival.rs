@@ -2,7 +2,9 @@
 //! without losing data.
 
 use crate::devices::Planner;
-use ashlar_types::{ClusterMap, DiskId, NodeId, PlacementGroup, Profile};
+use crate::domains::Domains;
+use ashlar_types::devices::Table;
+use ashlar_types::{ClusterMap, DiskId, NodeId, PlacementGroup};
 use std::collections::BTreeMap;
 
 /// The number of failures of each kind that leave all data readable, in the worst case.
@@ -17,15 +19,23 @@ pub struct Survived {
 }
 
 impl Planner<'_> {
-    /// The lowest fault tolerance among the open groups of a profile. `None` if no group is open.
-    pub fn survived(self, profile: Profile) -> Option<Survived> {
+    /// The fault tolerance that every new group of a table would have at least. `None` if it has too few disks.
+    pub fn possible_survival(self, table: Table) -> Option<Survived> {
+        let bounds = Domains::of_class(self, table.device).bounds(table.profile)?;
+        let [disks, nodes, zones] = [bounds.in_device, bounds.in_node, bounds.in_zone]
+            .map(|slots| usize::from(table.profile.parity) / slots);
+        Some(Survived { disks, nodes, zones })
+    }
+
+    /// The lowest fault tolerance among the open groups of a table. `None` if no group is open.
+    pub fn survived(self, table: impl Into<Table>) -> Option<Survived> {
         let map = self.map;
         let of_group = |group: &PlacementGroup| Survived {
             disks: survives(map, group, |_, disk| Some(self.devices.of(disk))),
             nodes: survives(map, group, node_of),
             zones: survives(map, group, zone_of),
         };
-        let groups = map.groups_of(profile).filter(|group| group.open);
+        let groups = map.groups_in(table.into()).filter(|group| group.open);
         groups.map(of_group).reduce(|one, other| Survived {
             disks: one.disks.min(other.disks),
             nodes: one.nodes.min(other.nodes),

@@ -25,11 +25,21 @@ pub fn parse_setting(
     body: &[u8],
     notes: &mut Vec<String>,
 ) -> S3Result<Option<BucketSetting>> {
+    parse_setting_with_tiers(kind, body, &BTreeMap::new(), notes)
+}
+
+/// Like [`parse_setting`], but keeps the lifecycle transitions to the `tiers` that are mapped to a storage class.
+pub fn parse_setting_with_tiers(
+    kind: SettingKind,
+    body: &[u8],
+    tiers: &BTreeMap<String, String>,
+    notes: &mut Vec<String>,
+) -> S3Result<Option<BucketSetting>> {
     if !is_configured(body) {
         return Ok(None);
     }
     if kind == SettingKind::Lifecycle {
-        return Ok(lifecycle::foreign::parse(body, notes)?.map(BucketSetting::Lifecycle));
+        return Ok(lifecycle::foreign::parse(body, tiers, notes)?.map(BucketSetting::Lifecycle));
     }
     let resource = SETTINGS.iter().find(|resource| resource.kind == kind);
     (resource.ok_or(Code::NotImplemented)?.parse)(body)

@@ -6,6 +6,8 @@ mod bucket_access;
 mod buckets;
 mod changes;
 mod compat;
+mod compression;
+mod devices;
 mod disk_health;
 mod encryption;
 pub(crate) mod gauges;
@@ -66,6 +68,8 @@ pub(crate) fn routes() -> Routes {
     replication::add(&mut routes);
     sites::add(&mut routes);
     storage_classes::add(&mut routes);
+    devices::add(&mut routes);
+    compression::add(&mut routes);
     iam::add(&mut routes);
     metadata::add(&mut routes);
     recovery::add(&mut routes);

@@ -3,6 +3,7 @@
 pub(crate) mod address_book;
 pub(crate) mod authority;
 pub(crate) mod certificates;
+pub(crate) mod disk_classes;
 pub(crate) mod disk_intake;
 pub(crate) mod disk_list;
 pub(crate) mod disks;

@@ -35,15 +35,15 @@ pub struct Extent {
     pub pg: PgId,
     /// The erasure code.
     pub profile: Profile,
-    /// The cell size of its full stripes.
+    /// The cell size of its full stripes, and its encoding: see [`crate::layout`].
     pub cell_bytes: u32,
-    /// Its content's length.
+    /// Its content's length, before compression.
     pub length: u64,
     /// The slots that were unacknowledged at commit.
     pub missing: SlotSet,
     /// Whether it is shared.
     pub ownership: Ownership,
-    /// CRC64-NVME of its content.
+    /// CRC64-NVME of its content, before compression.
     pub crc64: u64,
 }
 

@@ -182,6 +182,8 @@ pub enum RangeOp {
     Summary(Box<crate::summary::SummaryOp>),
     /// Replaces the inline bytes of a content with the one extent that holds a copy of them.
     MoveInline(Box<ExtentOwner>, Content),
+    /// Records that compression saves too little of an extent, if its owner still references it unchanged.
+    MarkIncompressible(Box<(ExtentOwner, Extent)>),
 }
 
 /// The condition of a write, evaluated during apply (C3).

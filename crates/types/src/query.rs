@@ -167,6 +167,8 @@ pub enum RangeQuery {
     Transfer,
     /// What background jobs need to find their work.
     Summary(Box<crate::summary::SummaryQuery>),
+    /// The bytes that compression saves in a bucket. Requires [`crate::STORAGE_POLICY_VERSIONS`].
+    SavedBytes(BucketId),
 }
 
 /// Which bytes of an object a read wants.
@@ -358,6 +360,8 @@ pub enum RangeAnswer {
     Transfer(Box<crate::TransferState>),
     /// The answer to [`RangeQuery::Summary`].
     Summary(crate::summary::SummaryAnswer),
+    /// The answer to [`RangeQuery::SavedBytes`].
+    SavedBytes(u64),
 }
 
 /// A page, and where the next one begins.

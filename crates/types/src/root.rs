@@ -365,6 +365,8 @@ pub enum RootOp {
         /// Its limit.
         bytes: u64,
     },
+    /// Changes the storage policy.
+    Policy(crate::storage_policy::PolicyOp),
 }
 
 /// One command to the root.
@@ -677,6 +679,8 @@ pub enum RootQuery {
     InlineLimit(NodeId),
     /// Whether the default number of voters follows the profile. Requires apply version 17.
     VotersFollowProfile,
+    /// [`RootQuery::Topology`] for a caller that also follows the storage policy.
+    TopologyAndPolicy(Option<u128>),
 }
 
 /// The answer to a root query.
@@ -764,6 +768,12 @@ pub enum RootAnswer {
     },
     /// The answer to [`RootQuery::VotersFollowProfile`].
     VotersFollowProfile(bool),
+    /// The answer to [`RootQuery::TopologyAndPolicy`] if entries of the policy have changed. Otherwise the answer is
+    /// [`RootAnswer::Topology`]. After a reset, the entries apply to an empty policy.
+    TopologyAndPolicy(
+        Box<crate::topology::TopologyUpdate>,
+        Vec<crate::storage_policy::PolicyEntry>,
+    ),
 }
 
 /// A session that is open.

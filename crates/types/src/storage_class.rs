@@ -26,6 +26,16 @@ pub const STORAGE_CLASSES: &[&str] = &[
 const FIRST_CLASS_ID: u64 = 0xC1A5_5000_0000_0000;
 
 impl BucketId {
+    /// The reserved ID of the cluster's default in a [`crate::storage_policy::StoragePolicy`].
+    pub const DEFAULT: Self = Self(FIRST_CLASS_ID - 1);
+    /// The reserved ID of the device rule for small extents.
+    pub const SMALL: Self = Self(FIRST_CLASS_ID - 2);
+
+    /// Whether this ID stands for content in any bucket.
+    pub fn is_reserved(self) -> bool {
+        self.is_class() || self == Self::DEFAULT || self == Self::SMALL
+    }
+
     /// The reserved ID under which [`crate::ClusterMap::profiles`] stores the profile of a storage
     /// class. It is derived from the position of the name in [`STORAGE_CLASSES`].
     pub fn of_class(name: &str) -> Option<Self> {

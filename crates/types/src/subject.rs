@@ -32,6 +32,7 @@ impl RangeOp {
             Self::CreateUploadWith(op, _) => (&op.at, None),
             Self::ChangeAttribute(op) | Self::ChangeRetention(op, _) => (&op.at, None),
             Self::MarkLost(op) => (op.owner.at(), None),
+            Self::MarkIncompressible(op) => (op.0.at(), None),
             Self::ChangeSlice(step) => (&step.at, None),
             Self::Import(op) => match &op.action {
                 ImportAction::Object(put, _) => (&op.at, Some(&put.content)),
@@ -129,6 +130,7 @@ impl RangeOp {
             | Self::Recode(_)
             | Self::MoveInline(..)
             | Self::MarkLost(_)
+            | Self::MarkIncompressible(_)
             | Self::PrepareSplit(_)
             | Self::StepSplit
             | Self::Split(_)

@@ -3,8 +3,9 @@
 //! A summary may overstate the work, but never understates it. Apply widens it, and only a complete scan narrows it.
 //! A bucket without a summary must be scanned.
 
+use crate::layout::Layout;
 use crate::lifecycle::Lifecycle;
-use crate::{BucketId, Extent, ExtentOwner, Interval, InventoryPosition, Profile};
+use crate::{BucketId, Extent, ExtentOwner, Interval, InventoryPosition};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,8 +17,8 @@ pub type Class = Option<BucketId>;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StorageSummary {
-    /// The shortest and the longest extent of each class and profile.
-    pub lengths: BTreeMap<(Class, Profile), (u64, u64)>,
+    /// The shortest and the longest extent of each class and layout.
+    pub lengths: BTreeMap<(Class, Layout), (u64, u64)>,
     /// Classes that any of the content may have entered or left.
     pub changed_classes: BTreeSet<BucketId>,
     /// The longest inline content.
@@ -28,7 +29,7 @@ impl StorageSummary {
     /// Includes one content.
     pub fn add(&mut self, class: Class, extents: &[Extent], inline_bytes: u32) {
         for extent in extents {
-            self.add_lengths((class, extent.profile), (extent.length, extent.length));
+            self.add_lengths((class, extent.layout()), (extent.length, extent.length));
         }
         self.inline_bytes = self.inline_bytes.max(inline_bytes);
     }
@@ -40,7 +41,7 @@ impl StorageSummary {
         self.inline_bytes = self.inline_bytes.max(other.inline_bytes);
     }
 
-    fn add_lengths(&mut self, kind: (Class, Profile), (shortest, longest): (u64, u64)) {
+    fn add_lengths(&mut self, kind: (Class, Layout), (shortest, longest): (u64, u64)) {
         let known = self.lengths.entry(kind).or_insert((shortest, longest));
         *known = (known.0.min(shortest), known.1.max(longest));
     }

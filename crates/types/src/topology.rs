@@ -9,6 +9,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The epoch in a [`crate::RootQuery::Map`] that stands for [`crate::RootQuery::TopologyAndPolicy`]. Unlike that query, it is
+/// understood by every release.
+pub const WITH_POLICY: Epoch = Epoch(u64::MAX - 1);
+
 /// A copy of the topology at one moment. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Topology {

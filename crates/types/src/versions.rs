@@ -82,8 +82,10 @@ pub const UNDO_VERSIONS: ApplyVersions = ApplyVersions { root: 15, ranges: 15 };
 pub const DELIVERY_VERSIONS: ApplyVersions = ApplyVersions { root: 16, ranges: 16 };
 /// The first versions with sleeping ranges, merges of ranges that hold rows, and one archive log per node.
 pub const SCALE_VERSIONS: ApplyVersions = ApplyVersions { root: 17, ranges: 17 };
+/// The first versions with device classes and compression.
+pub const STORAGE_POLICY_VERSIONS: ApplyVersions = ApplyVersions { root: 18, ranges: 18 };
 /// The newest apply versions that this binary supports.
-pub const KNOWN_VERSIONS: ApplyVersions = SCALE_VERSIONS;
+pub const KNOWN_VERSIONS: ApplyVersions = STORAGE_POLICY_VERSIONS;
 
 impl ApplyVersions {
     /// The last versions that concern only metadata nodes. Later ones need support from every node.
@@ -143,6 +145,7 @@ impl RangeOp {
             | Self::ChangeRetention(..)
             | Self::Lifecycle(_) => SETTINGS_VERSIONS.ranges,
             Self::Summary(_) | Self::MoveInline(..) => SCALE_VERSIONS.ranges,
+            Self::MarkIncompressible(_) => STORAGE_POLICY_VERSIONS.ranges,
             Self::SetCursor(..) => crate::cursor::CURSOR_APPLY_VERSION,
             Self::SetMode(_) | Self::Import(_) => MIGRATION_VERSIONS.ranges,
             Self::Feed(crate::feed::FeedOp::Consumer(
@@ -227,6 +230,7 @@ impl RootOp {
             | Self::ResumeWork(crate::WorkKind::Inventory) => SEARCH_VERSIONS.root,
             Self::PauseWork { .. } | Self::ResumeWork(_) => PAUSE_APPLY_VERSION,
             Self::SetInlineLimit { .. } => SCALE_VERSIONS.root,
+            Self::Policy(_) => STORAGE_POLICY_VERSIONS.root,
             Self::ScheduleRemoval(_) => SETTINGS_VERSIONS.root,
             Self::TurnMove { .. } => TURNED_MOVES_APPLY_VERSION,
             Self::Bootstrap { .. }

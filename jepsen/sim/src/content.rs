@@ -2,9 +2,18 @@
 //! number. A read can thus identify and verify the write that it saw.
 
 use bytes::Bytes;
+use std::cell::Cell;
 
 /// Every value has at least its number.
 pub(crate) const LENGTH_MIN: usize = 8;
+
+/// In mixed content, compressible and random runs of this length alternate.
+const RUN_BYTES: usize = 700_000;
+
+thread_local! {
+    /// Set for a whole run, which has one thread.
+    pub(crate) static IS_COMPRESSIBLE: Cell<bool> = const { Cell::new(false) };
+}
 
 /// The content of a value.
 pub(crate) fn content_of(value: u64, length: usize) -> Bytes {
@@ -18,6 +27,13 @@ pub(crate) fn content_of(value: u64, length: usize) -> Bytes {
         word = state;
     }
     bytes.truncate(length);
+    if IS_COMPRESSIBLE.get() {
+        for (index, run) in bytes[LENGTH_MIN.min(length)..].chunks_mut(RUN_BYTES).enumerate() {
+            let kept_bits = [0xff, 0x03, 0x3f, [0x0f, 0xff][index % 2], [0xff, 0x0f][index % 2]];
+            let mask = kept_bits[usize::try_from(value % 5).expect("an index")];
+            run.iter_mut().for_each(|byte| *byte &= mask);
+        }
+    }
     bytes.into()
 }
 

@@ -225,11 +225,7 @@ fn config(options: &Options, founder: &Founder, founding: &Founding) -> NodeConf
             reserve_bytes: RESERVE_BYTES,
             direct_io: options.work.contains(&Work::Large),
             scrub_cycle_seconds: options.scrub_cycle_seconds,
-            recode_cycle_seconds: if options.faults.contains(&Fault::MoveInline) {
-                10
-            } else {
-                600
-            },
+            recode_cycle_seconds: if options.converts_content() { 10 } else { 600 },
             profile: None,
             ..DataSection::default()
         },

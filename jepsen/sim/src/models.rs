@@ -6,6 +6,7 @@ use crate::client::{BUCKET, lifecycle};
 use crate::invariants::{c13, c14, c15, c16, c17, l1, o4};
 use crate::operations::migrate::Migration;
 use crate::operations::runaway::{Prepared, Runaway};
+use crate::operations::storage_policy::Changes;
 use crate::options::{Feature, Options, Work};
 use crate::record::Recorder;
 use crate::world::World;
@@ -23,6 +24,7 @@ pub(crate) struct Models {
     migration: Option<Migration>,
     runaway: Option<Runaway>,
     rotations: Option<JoinHandle<o4::Rotations>>,
+    policy_changes: Option<JoinHandle<()>>,
 }
 
 impl Models {
@@ -68,6 +70,9 @@ impl Models {
         if options.has(Feature::Encryption) {
             models.rotations = Some(tokio::spawn(o4::rotate(world.clone(), options.clone())));
         }
+        if options.has(Feature::Compression) || options.has(Feature::Devices) {
+            models.policy_changes = Some(Changes::start(world, recorder, options).await?);
+        }
         models.runaway = runaway.map(Prepared::start);
         Ok(models)
     }
@@ -81,6 +86,9 @@ impl Models {
     ) -> Result<()> {
         if let Some(runaway) = &self.runaway {
             runaway.end_faults();
+        }
+        if let Some(changes) = self.policy_changes.take() {
+            changes.await?;
         }
         if self.failovers.is_some() || self.links.is_some() {
             l1::check_ready(world, recorder, options.nodes.into()).await;

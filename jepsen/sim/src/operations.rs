@@ -15,6 +15,7 @@ mod holds;
 pub(crate) mod migrate;
 mod rollback;
 pub(crate) mod runaway;
+pub(crate) mod storage_policy;
 pub(crate) mod topology;
 mod writes;
 

@@ -302,6 +302,10 @@ pub(crate) enum Feature {
     Encryption,
     /// A share of the requests is signed and sent to the S3 port.
     Http,
+    /// Most content is compressible, and compression is switched on and off.
+    Compression,
+    /// The disks have two device classes, and the device rules keep changing.
+    Devices,
 }
 
 /// Anything that a seed can switch on.
@@ -535,6 +539,13 @@ impl Options {
         self.think_ms_max.saturating_sub(200)
     }
 
+    /// Whether stored content is converted during the run.
+    pub(crate) fn converts_content(&self) -> bool {
+        self.faults.contains(&Fault::MoveInline)
+            || self.has(Feature::Compression)
+            || self.has(Feature::Devices)
+    }
+
     /// Whether change feeds are so small that they lose events during the run.
     pub(crate) fn trims_feeds(&self) -> bool {
         self.seed % 4 == 3
@@ -563,6 +574,10 @@ impl Options {
     pub(crate) fn enable(&mut self, feature: Feature) {
         if !self.has(feature) {
             self.features.push(feature);
+        }
+        if feature == Feature::Devices {
+            // Each node needs a disk of each class.
+            self.disks = 2;
         }
     }
 

@@ -65,6 +65,7 @@ pub(crate) struct Lie(pub(crate) &'static str);
 pub(crate) async fn run(options: Options, lie: Option<Lie>) -> Result<Outcome> {
     let began = Instant::now();
     let recorder = Recorder::begin();
+    crate::content::IS_COMPRESSIBLE.set(options.has(Feature::Compression));
     let world = World::new(Machines::lay_out(&options)?, &recorder);
     found(&world, options.nodes.into()).await?;
     if !options.faults.contains(&Fault::JoinNode) {

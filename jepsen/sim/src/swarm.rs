@@ -4,7 +4,7 @@
 //! variant is therefore drawn without being listed here, and changes no other choice unless it excludes it.
 
 use crate::aimed::is_harmless;
-use crate::options::{Dice, Fault, Part, Work};
+use crate::options::{Dice, Fault, Feature, Part, Work};
 
 /// The share of seeds that draw only harmless faults. Only these check that no read fails and no garbage remains.
 const CALM_PERCENT: u64 = 10;
@@ -23,6 +23,20 @@ const STALL_LIMITS: &[Part] = &[
 ];
 
 const EXCLUSIONS: &[Exclusion] = &[
+    Exclusion {
+        parts: STALL_LIMITS,
+        excludes: |other| other == Part::Feature(Feature::Devices),
+        reason: "stalls are measured with one disk per node",
+    },
+    Exclusion {
+        parts: &[
+            Part::Fault(Fault::MoveSlots),
+            Part::Fault(Fault::ReturnSlots),
+            Part::Fault(Fault::WaitingGarbage),
+        ],
+        excludes: |other| other == Part::Feature(Feature::Devices),
+        reason: "these faults choose the targets of moves themselves, without regard to classes",
+    },
     Exclusion {
         parts: STALL_LIMITS,
         excludes: |other| {
@@ -73,6 +87,7 @@ fn percent(part: Part) -> u64 {
         Part::Fault(_) => 12,
         Part::Work(Work::Replicate | Work::Failover | Work::History | Work::Runaway) => 10,
         Part::Work(_) => 22,
+        Part::Feature(Feature::Devices) => 20,
         Part::Feature(_) => 35,
     }
 }

@@ -1,5 +1,6 @@
 //! `ashlar bucket`, with its commands `ls` and `quota`.
 
+mod compression;
 mod differences;
 mod feed;
 mod history;
@@ -12,6 +13,7 @@ mod restore_report;
 mod snapshot;
 mod transform;
 
+use crate::cli::devices::{self, DeviceArgs};
 use crate::cli::output::format::{as_json, bytes, table};
 use crate::cli::target::{AskArgs, member};
 use anyhow::{Context, Result, bail};
@@ -33,7 +35,7 @@ pub(crate) struct BucketArgs {
 
 #[derive(Debug, Subcommand)]
 enum BucketVerb {
-    /// List the buckets with their usage, versioning state, quota and profile.
+    /// List the buckets with their usage, versioning state, quota, profile and the space saved by compression.
     Ls,
     /// Limit the size of a bucket. Existing objects are kept.
     Quota {
@@ -42,7 +44,7 @@ enum BucketVerb {
         /// A size such as 10GiB or 500MB, or `none` to remove the quota. K, M, G, T and P alone are powers of 1024.
         size: String,
     },
-    /// Show or change the erasure-coding profile of a bucket.
+    /// Show or change the erasure-coding profile and device class of a bucket.
     ///
     /// New objects use a new profile immediately. Existing objects are re-encoded in the background.
     Profile {
@@ -50,6 +52,8 @@ enum BucketVerb {
         bucket: String,
         /// Data and parity shard counts such as 8+3, or `default`. Omit to show the current profile.
         profile: Option<String>,
+        #[command(flatten)]
+        devices: DeviceArgs,
         /// Only report the effect.
         #[arg(long, requires = "profile")]
         dry_run: bool,
@@ -60,6 +64,10 @@ enum BucketVerb {
         #[arg(long, conflicts_with = "dry_run")]
         wait: bool,
     },
+    /// Show or change the compression of a bucket, or the cluster's default.
+    ///
+    /// Clients see no difference. Existing objects are converted in the background.
+    Compression(compression::CompressionArgs),
     /// Show, enable or disable the change feed of a bucket, which `ashlar watch` reads.
     Feed(feed::FeedArgs),
     /// Show or set how long a bucket keeps overwritten and deleted objects.
@@ -100,9 +108,15 @@ pub(crate) async fn run(host: Host, args: BucketArgs) -> Result<()> {
         BucketVerb::Restore(options) => {
             Box::pin(restore::run(&host, &member.api(), options, args.ask.json)).await
         }
-        BucketVerb::Profile { bucket, profile, dry_run, accept, wait } => {
+        BucketVerb::Compression(options) => {
+            compression::run(&host, &member, options, args.ask.json).await
+        }
+        BucketVerb::Profile { bucket, profile, devices, dry_run, accept, wait } => {
             let how = profile::How { dry_run, accept, wait, json: args.ask.json };
-            profile::run(&host, &member, &bucket, profile.as_deref(), how).await
+            match profile.as_deref().and_then(|profile| devices.rule(profile, accept, dry_run)) {
+                Some(rule) => profile::set_rule(&host, &member, &bucket, rule, how).await,
+                None => profile::run(&host, &member, &bucket, profile.as_deref(), how).await,
+            }
         }
     }
 }
@@ -131,6 +145,10 @@ fn buckets(lines: &[BucketDetails], json: bool) -> Result<String> {
     if has_history {
         heads.extend(["HISTORY VERSIONS", "HISTORY BYTES"]);
     }
+    let has_compression = lines.iter().any(|line| line.is_compressed || line.saved_bytes > 0);
+    if has_compression {
+        heads.extend(["COMPRESSION", "SAVED"]);
+    }
     let rows = lines.iter().map(|line| {
         let info = &line.info;
         let mut row = vec![
@@ -140,10 +158,14 @@ fn buckets(lines: &[BucketDetails], json: bool) -> Result<String> {
             bytes(info.uploading_bytes),
             info.versions.clone(),
             info.quota_bytes.map_or_else(|| "-".to_owned(), bytes),
-            info.profile.clone().unwrap_or_else(|| "default".to_owned()),
+            devices::placement(info.profile.as_deref(), &line.devices),
         ];
         if has_history {
             row.extend([line.history_versions.to_string(), bytes(line.history_bytes)]);
+        }
+        if has_compression {
+            let setting = if line.is_compressed { "zstd" } else { "off" };
+            row.extend([setting.to_owned(), bytes(line.saved_bytes)]);
         }
         row
     });

@@ -12,6 +12,7 @@ use ashlar::config::paths;
 use ashlar::disk_change::{DiskStep, slots_on};
 use ashlar::operator::{Member, Overview, detach, select};
 use ashlar_api::Empty;
+use ashlar_api::devices::{DISK_CLASSES, SET_DISK_CLASS, SetDiskClass};
 use ashlar_api::disk_health::DISK_HEALTH;
 use ashlar_control::overview::mount_point;
 use ashlar_host::Host;
@@ -31,8 +32,20 @@ pub(crate) struct DiskArgs {
 
 #[derive(Debug, Subcommand)]
 enum DiskVerb {
-    /// List the disks with their state, usage and moving slots.
+    /// List the disks with their state, class, usage and moving slots.
     Ls,
+    /// Set the device class of a disk, instead of the detected one.
+    ///
+    /// Data that is restricted to the old class moves to other disks.
+    Class {
+        /// Disk ID from `disk ls`, or the disk's directory.
+        disk: String,
+        /// ssd or hdd.
+        class: String,
+        /// Allow the old class to tolerate fewer failures.
+        #[arg(long)]
+        accept: bool,
+    },
     /// Move all data off a disk.
     ///
     /// Refused if the other disks lack space, or if the data would no longer survive a node or zone failure.
@@ -118,7 +131,17 @@ pub(crate) async fn run(host: Host, args: DiskArgs) -> Result<()> {
         DiskVerb::Ls => {
             // Earlier releases lack the operation. The figures are then shown as unknown.
             let health = member.api().call(&DISK_HEALTH, &Empty {}).await.unwrap_or_default();
-            print!("{}", output::disks(&overview, &health, json)?);
+            let classes = member.api().call(&DISK_CLASSES, &Empty {}).await.unwrap_or_default();
+            print!("{}", output::disks(&overview, &health, &classes, json)?);
+            return Ok(());
+        }
+        DiskVerb::Class { disk, class, accept } => {
+            let mut request = SetDiskClass::default();
+            (request.disk, request.accept) = (find(&disk)?.to_string(), accept);
+            request.device = class.to_ascii_lowercase();
+            let done = member.api().call(&SET_DISK_CLASS, &request).await?;
+            let text = format!("Disk {} now has the class {}.\n", request.disk, request.device);
+            print!("{}", if json { output::format::as_json(&done)? } else { text });
             return Ok(());
         }
         DiskVerb::Add { node, directory, dry_run } => {

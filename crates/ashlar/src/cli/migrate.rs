@@ -93,6 +93,9 @@ struct SourceArgs {
     /// Do not import MinIO's users, groups and policies.
     #[arg(long)]
     no_identities: bool,
+    /// Copy lifecycle transitions to a tier of the source as transitions to a storage class, such as WARM=STANDARD_IA. May be repeated.
+    #[arg(long, value_name = "TIER=CLASS")]
+    tier: Vec<String>,
 }
 
 impl SourceArgs {
@@ -110,6 +113,15 @@ impl SourceArgs {
         request.region = self.region;
         request.buckets = self.bucket;
         request.no_identities = self.no_identities;
+        for pair in &self.tier {
+            let (tier, class) = pair
+                .split_once('=')
+                .context("--tier needs TIER=CLASS, such as WARM=STANDARD_IA")?;
+            if request.tiers.keys().any(|known| known.eq_ignore_ascii_case(tier)) {
+                anyhow::bail!("--tier names the tier {tier:?} twice");
+            }
+            request.tiers.insert(tier.to_owned(), class.to_owned());
+        }
         Ok(request)
     }
 }

@@ -5,10 +5,11 @@ use crate::cli::output::format::{as_json, bytes, span};
 use crate::cli::target::{AskArgs, api};
 use crate::cli::{holds, site};
 use anyhow::{Context, Result, ensure};
+use ashlar_api::devices::DeviceClassStatus;
 use ashlar_api::holds::{HoldInfo, LIST_HOLDS};
 use ashlar_api::jobs::JobInfo;
 use ashlar_api::key_protection::KEY_PROTECTION;
-use ashlar_api::status::{Health, STATUS, Status, Tolerance};
+use ashlar_api::status::{Health, STATUS_DETAILS, Status, StatusDetails, Tolerance};
 use ashlar_api::targets::ALL_TARGETS;
 use ashlar_api::topology::RemovalInfo;
 use ashlar_api::{ApiClient, Empty, WAIT_MAX, sites};
@@ -29,7 +30,7 @@ const HOLDS_TIMEOUT: Duration = Duration::from_secs(6);
 #[derive(serde::Serialize)]
 struct Report<'a> {
     #[serde(flatten)]
-    status: &'a Status,
+    status: &'a StatusDetails,
     /// Null if unknown.
     holds: Option<Vec<HoldInfo>>,
 }
@@ -55,7 +56,7 @@ pub(crate) async fn run(host: Host, args: StatusArgs) -> Result<()> {
     };
     let calls = async {
         tokio::join!(
-            api.call(&STATUS, &Empty {}),
+            api.call(&STATUS_DETAILS, &Empty {}),
             api.call(&KEY_PROTECTION, &Empty {}),
             list_holds(&host, &api),
             extra_rows
@@ -66,13 +67,15 @@ pub(crate) async fn run(host: Host, args: StatusArgs) -> Result<()> {
         .timeout(if args.check { CHECK_TIMEOUT } else { TIMEOUT }, calls)
         .await
         .context("the node does not respond; try another one")?;
-    let (status, keys) = (status?, keys.ok().map(|keys| keys.summary));
+    let (details, keys) = (status?, keys.ok().map(|keys| keys.summary));
+    let (status, classes) = (&details.status, details.device_classes.iter().map(device_class));
+    extra_rows.splice(..0, std::iter::once("Devices").chain(std::iter::repeat("")).zip(classes));
     let lines = holds
         .as_ref()
         .map_or_else(|| vec!["unknown".to_owned()], |all| all.iter().map(holds::line).collect());
     extra_rows.extend(std::iter::once("Holds").chain(std::iter::repeat("")).zip(lines));
-    let report = Report { status: &status, holds };
-    print!("{}", if args.ask.json { as_json(&report)? } else { text(&status, keys, extra_rows) });
+    let report = Report { status: &details, holds };
+    print!("{}", if args.ask.json { as_json(&report)? } else { text(status, keys, extra_rows) });
     ensure!(
         !args.check || status.health == Health::Healthy,
         "the cluster is {}",
@@ -136,6 +139,20 @@ fn text(status: &Status, keys: Option<String>, extra_rows: Vec<(&str, String)>) 
         text += &format!("\n{label:11}{}\n  Remedy   {}\n", problem.summary, problem.remedy);
     }
     text
+}
+
+fn device_class(class: &DeviceClassStatus) -> String {
+    let capacity = &class.capacity;
+    let [usable, free, raw] =
+        [capacity.usable_free_bytes, capacity.raw_free_bytes, capacity.raw_bytes].map(bytes);
+    let mut parts = vec![
+        format!("{}: {}", class.device, count(class.disks, "disk")),
+        format!("about {usable} free ({free} of {raw} raw)"),
+    ];
+    parts
+        .extend(class.seconds_until_full.map(|seconds| format!("full in about {}", span(seconds))));
+    parts.extend(class.tolerance.as_ref().map(|it| format!("tolerates {}", tolerance(it))));
+    parts.join(", ")
 }
 
 fn word(health: Health) -> &'static str {

@@ -88,6 +88,7 @@ fn both_ports_receive_the_same_operations() {
     let operations: Vec<_> = events.map(|event| event["operation"].clone()).collect();
     assert_eq!(
         operations,
-        ["/cluster/map", "/disks/health", "/buckets", "/cluster/audit/report"].repeat(2)
+        ["/cluster/map", "/disks/health", "/disks/classes", "/buckets", "/cluster/audit/report"]
+            .repeat(2)
     );
 }

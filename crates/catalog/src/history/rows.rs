@@ -160,7 +160,7 @@ impl HiddenRow {
             Role::Content { .. } => (0, 0),
             _ => (1, bytes),
         };
-        UsageRow { objects, bytes, uploading: 0, hidden_objects: objects, hidden_bytes }
+        UsageRow { objects, bytes, hidden_objects: objects, hidden_bytes, ..UsageRow::default() }
     }
 
     /// The object, if this row owns a content.

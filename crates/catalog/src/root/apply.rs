@@ -202,6 +202,7 @@ impl Root {
             RootOp::SetClassProfile { class, profile, base, added } => {
                 self.set_class_profile(txn, *class, *profile, *base, added)
             }
+            RootOp::Policy(op) => self.change_policy(txn, op),
             RootOp::StrikeOffGroups(groups) => self.strike_off_groups(txn, groups),
             RootOp::BeginSliceStep { bucket, after, at, change } => {
                 self.begin_slice_step(txn, *bucket, *after, at, *change)

@@ -96,6 +96,7 @@ impl Root {
         self.charge(&bucket.owner, Resource::SettingBytes, self.setting_bytes(id), 0);
         self.remove_quota(txn, &bucket);
         self.remove_profile(txn, id);
+        self.remove_bucket_policy(txn, id);
         self.remove_settings(txn, id);
         txn.remove(row_key(field::BUCKET, name.as_str().as_bytes()));
         Ok(done())

@@ -42,6 +42,9 @@ impl Root {
         }
         let disk = Disk { state, ..known.clone() };
         self.end_removals_of(txn, &disk);
+        if state == DiskState::Removed {
+            self.set_disk_class(txn, id, None);
+        }
         put_disk(txn, &disk);
         self.change_map().disks.insert(id, disk);
         Ok(done())

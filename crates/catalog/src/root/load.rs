@@ -70,6 +70,7 @@ impl Root {
             head: RootHead::default(),
             map: Arc::default(),
             buckets: BTreeMap::new(),
+            policy: Arc::default(),
             bucket_index: super::bucket_index::BucketIndex::default(),
             identities: identities::Identities::default(),
             quotas: BTreeMap::new(),
@@ -169,6 +170,7 @@ impl Root {
                 let ProfileRow { bucket, profile } = decode(value)?;
                 map.profiles.insert(bucket, profile);
             }
+            field::STORAGE_POLICY => Arc::make_mut(&mut self.policy).set(decode(value)?),
             field::GROUP_FLOOR => map.group_floor = decode::<GroupFloorRow>(value)?.0,
             field::HOLDS | field::SPARED | field::KEPT_GARBAGE => self.holds.load(*field, value)?,
             field::SETTING => self.load_setting(row, value)?,

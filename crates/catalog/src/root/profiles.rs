@@ -48,6 +48,7 @@ impl Root {
     ) -> Judged {
         let bucket = self.open_bucket(name, id)?;
         self.assign_profile(txn, id, profile, base, added)?;
+        self.remove_rule(txn, id);
         Ok(RootOutcome::Bucket(bucket))
     }
 
@@ -63,6 +64,7 @@ impl Root {
             return Err(RootRefusal::NoSuchBucket);
         }
         self.assign_profile(txn, class, profile, base, added)?;
+        self.remove_rule(txn, class);
         Ok(super::done())
     }
 
@@ -86,7 +88,7 @@ impl Root {
         }
         let mut map = ClusterMap::clone(&self.map);
         map.profiles.insert(id, profile);
-        let changed = crate::placed::open_profile(&mut map, profile, added)
+        let changed = crate::placed::open_tables(&mut map, &[profile.into()], added)
             .map_err(RootRefusal::BadPlacement)?;
         for group in changed {
             txn.put(row_key(field::GROUP, &group.id.0.to_be_bytes()), &GroupRow(group));

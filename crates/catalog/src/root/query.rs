@@ -47,8 +47,9 @@ impl Root {
             RootQuery::Replicas => RootAnswer::Replicas(self.replicas()),
             RootQuery::ReplicasUnless(known) => self.replicas_unless(*known),
             RootQuery::Topology(known) => {
-                RootAnswer::Topology(Box::new(self.topology_since(*known)))
+                RootAnswer::Topology(Box::new(self.topology_since(*known).0))
             }
+            RootQuery::TopologyAndPolicy(known) => self.topology_and_policy_since(*known),
             RootQuery::VotersFollowProfile => {
                 RootAnswer::VotersFollowProfile(self.voters_follow_profile)
             }

@@ -32,6 +32,7 @@ impl Root {
         }
         if let Some(newer) = newer {
             self.take_places(&mut txn, newer);
+            self.fit_policy_to_map(&mut txn);
         }
         Arc::make_mut(&mut self.map).epoch = epoch;
         self.head.map_epoch = epoch;

@@ -45,6 +45,7 @@ pub(super) mod field {
     pub(crate) const ACCEPTED_LOSSES: u8 = 50;
     pub(crate) const VOTER_POLICY: u8 = 67;
     pub(crate) const INLINE_LIMIT: u8 = 70;
+    pub(crate) const STORAGE_POLICY: u8 = 71;
     pub(crate) const HASH: u8 = 255;
 }
 

@@ -4,10 +4,12 @@
 //! which rows the recent entries wrote. A caller whose state is not among them gets everything.
 
 use super::rows::field;
+use super::storage_policy::PolicyKey;
 use super::{Root, replicas};
 use crate::Writes;
+use ashlar_types::storage_policy::PolicyEntry;
 use ashlar_types::topology::{Changed, DirectoryChanges, MapChanges, TopologyUpdate};
-use ashlar_types::{BucketId, DiskId, Epoch, NodeId, PgId, RangeId};
+use ashlar_types::{BucketId, DiskId, Epoch, NodeId, PgId, RangeId, RootAnswer};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// About 8,000 single changes in 512 KiB. Nodes poll every second.
@@ -35,6 +37,7 @@ enum Event {
     Group(PgId),
     Profile(BucketId),
     Range(RangeId),
+    Policy(PolicyKey),
 }
 
 impl Event {
@@ -46,6 +49,7 @@ impl Event {
             field::DISK => Self::Disk(DiskId(u128::from_be_bytes(id.try_into().ok()?))),
             field::GROUP => Self::Group(PgId(u32::from_be_bytes(id.try_into().ok()?))),
             field::PROFILE => Self::Profile(BucketId(short()?)),
+            field::STORAGE_POLICY => Self::Policy(PolicyKey::read(id)?),
             field::RANGE | field::REPLICA_MOVE | field::ENDED => Self::Range(RangeId(short()?)),
             // Every change of the directory carries the root's voters and the drained nodes.
             _ if replicas::is_of_directory(row) => Self::Range(RangeId::ROOT),
@@ -64,6 +68,7 @@ struct Outdated {
     groups: BTreeSet<PgId>,
     profiles: BTreeSet<BucketId>,
     ranges: BTreeSet<RangeId>,
+    policy: BTreeSet<PolicyKey>,
 }
 
 impl RecentChanges {
@@ -80,15 +85,23 @@ impl RecentChanges {
                 Event::Group(id) => outdated.groups.insert(id),
                 Event::Profile(id) => outdated.profiles.insert(id),
                 Event::Range(id) => outdated.ranges.insert(id),
+                Event::Policy(key) => outdated.policy.insert(key),
             };
         }
         None
     }
 }
 
-/// Whether the row is part of the cluster map.
+/// Whether the row is part of the cluster map or of the storage policy.
 pub(super) fn is_of_map(row: &[u8]) -> bool {
-    let kinds = [field::NODE, field::DISK, field::GROUP, field::PROFILE, field::GROUP_FLOOR];
+    let kinds = [
+        field::NODE,
+        field::DISK,
+        field::GROUP,
+        field::PROFILE,
+        field::GROUP_FLOOR,
+        field::STORAGE_POLICY,
+    ];
     row.get(1).is_some_and(|kind| kinds.contains(kind))
 }
 
@@ -113,7 +126,23 @@ impl Root {
         }
     }
 
-    pub(super) fn topology_since(&self, known: Option<u128>) -> TopologyUpdate {
+    pub(super) fn topology_and_policy_since(&self, known: Option<u128>) -> RootAnswer {
+        let (update, keys) = self.topology_since(known);
+        let entries: Vec<PolicyEntry> = match update.is_reset {
+            true => self.policy.entries().collect(),
+            false => keys.into_iter().map(|key| key.entry_in(&self.policy)).collect(),
+        };
+        match entries.is_empty() {
+            true => RootAnswer::Topology(Box::new(update)),
+            false => RootAnswer::TopologyAndPolicy(Box::new(update), entries),
+        }
+    }
+
+    /// Also returns the changed keys of the storage policy, unless the update is a reset.
+    pub(super) fn topology_since(
+        &self,
+        known: Option<u128>,
+    ) -> (TopologyUpdate, BTreeSet<PolicyKey>) {
         let state = self.topology_state();
         let outdated = if known == Some(state) {
             Outdated { epoch: Some(self.map.epoch), ..Outdated::default() }
@@ -122,14 +151,15 @@ impl Root {
                 .and_then(|known| self.recent_changes.since(known))
                 .unwrap_or_else(|| self.everything())
         };
-        TopologyUpdate {
+        let update = TopologyUpdate {
             state,
             is_reset: outdated.epoch.is_none(),
             map: (outdated.epoch != Some(self.map.epoch)).then(|| self.map_changes(&outdated)),
             directory: (!outdated.ranges.is_empty())
                 .then(|| self.directory_changes(outdated.ranges)),
             pauses: self.pauses_now(),
-        }
+        };
+        (update, outdated.policy)
     }
 
     fn everything(&self) -> Outdated {
@@ -140,6 +170,7 @@ impl Root {
             groups: self.map.groups.keys().copied().collect(),
             profiles: self.map.profiles.keys().copied().collect(),
             ranges: self.ranges.keys().chain(self.ended.keys()).copied().collect(),
+            policy: BTreeSet::new(),
         }
     }
 

@@ -159,6 +159,9 @@ fn of_ranges(version: u32) -> Vec<String> {
         feed(&mut log, super::move_inline::recorded_commands());
         transfer(&mut log, RangeId(2));
     }
+    if version >= STORAGE_POLICY_VERSIONS.ranges {
+        feed(&mut log, super::compression::recorded_commands());
+    }
     log.lines
 }
 
@@ -461,6 +464,12 @@ fn of_root(version: u32) -> Vec<String> {
     }
     if version >= SCALE_VERSIONS.root {
         transfer_and_inline_limit(&mut log);
+    }
+    if version >= STORAGE_POLICY_VERSIONS.root {
+        log.roots = super::profiles::with_bucket();
+        for op in super::profiles::recorded_policy_changes(log.map_epoch()) {
+            log.entry(op);
+        }
     }
     log.lines
 }

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use xxhash_rust::xxh3::Xxh3;
 
 /// Apply version, digest of the writes, digest of the replies. A changed line means that old logs replay differently.
-const DIGESTS: [&str; 17] = [
+const DIGESTS: [&str; 18] = [
     "1 ea9d77a018cdc9f0 e90556f52cfce239",
     "2 c16afd37334a2460 e90556f52cfce239",
     "3 daf848c15f7fd0d0 75fd45f714a3504b",
@@ -26,6 +26,7 @@ const DIGESTS: [&str; 17] = [
     "15 2ed1210b4ac3ed18 004e7ab2c2acb859",
     "16 6703c70dc171a6a8 004e7ab2c2acb859",
     "17 580d1d5c63c56104 004e7ab2c2acb859",
+    "18 77a37f645aa214cf 004e7ab2c2acb859",
 ];
 
 #[test]

@@ -3,6 +3,8 @@
 use super::format::is_kept;
 use super::root::{Roots, boot, disk, done, refused};
 use crate::root::{GroupFloorRow, ProfileRow};
+use ashlar_types::devices::DeviceClass::{Hdd, Ssd};
+use ashlar_types::storage_policy::{Compression, DeviceRule, PolicyEntry, PolicyOp};
 use ashlar_types::*;
 
 const BUCKET: BucketId = BucketId(5);
@@ -18,7 +20,7 @@ fn group(id: u32, profile: Profile, homes: &[u128]) -> PlacementGroup {
 }
 
 /// Disks 1 to 6, group 1 of the cluster, and a bucket.
-fn with_bucket() -> Roots {
+pub(super) fn with_bucket() -> Roots {
     let mut root = Roots::bootstrapped();
     root.send(boot(1, (1..=6).map(|id| disk(id, 1)).collect()));
     let diff = PlacementDiff {
@@ -208,4 +210,64 @@ fn storage_class_ids_and_commands_keep_their_bytes() {
     let class = BucketId::of_class("STANDARD_IA").unwrap();
     let op = RootOp::SetClassProfile { class, profile: Some(OWN), base: Epoch(2), added: vec![] };
     is_kept(&RootCommand { nonce: 7, op }, "01072d8d8080808080d4d2c1010103010200");
+}
+
+const ON_SSD: u32 = 1_000_000_001;
+
+fn set_rule(id: BucketId, base: Epoch, added: Vec<PlacementGroup>) -> RootOp {
+    RootOp::Policy(PolicyOp::SetRule { id, rule: DeviceRule::new(OWN, Ssd, None), base, added })
+}
+
+/// They follow [`with_bucket`], whose map has the epoch `base`.
+pub(super) fn recorded_policy_changes(base: Epoch) -> Vec<RootOp> {
+    let changes = [
+        PolicyOp::DetectDiskClass(DiskId(1), Ssd),
+        PolicyOp::DetectDiskClass(DiskId(1), Hdd),
+        PolicyOp::SetDiskClass(DiskId(2), Hdd),
+        PolicyOp::SetCompression(BUCKET, Some(Compression::Zstd)),
+        PolicyOp::RemoveRule(BucketId::SMALL),
+    ];
+    let rule = set_rule(BUCKET, base, vec![group(ON_SSD, OWN, &[1, 2, 3, 4])]);
+    [rule].into_iter().chain(changes.map(RootOp::Policy)).collect()
+}
+
+fn policy_since(root: &Roots, state: Option<u128>) -> (u128, Vec<PolicyEntry>) {
+    match root.root.query(&RootQuery::TopologyAndPolicy(state)) {
+        RootAnswer::Topology(update) => (update.state, Vec::new()),
+        RootAnswer::TopologyAndPolicy(update, entries) => (update.state, entries),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn the_policy_reaches_callers_in_increments_and_keeps_its_bytes() {
+    let mut root = with_bucket();
+    for op in recorded_policy_changes(root.root.map().epoch) {
+        assert_eq!(root.send(op), done());
+    }
+    let (state, entries) = policy_since(&root, None);
+    assert_eq!(entries.len(), 4);
+    for (entry, bytes) in
+        entries.iter().zip(["0100010100", "0100020101", "0101050103010000", "0102050101"])
+    {
+        is_kept(entry, bytes);
+    }
+    root.send(RootOp::Policy(PolicyOp::SetCompression(BUCKET, None)));
+    assert_eq!(policy_since(&root, Some(state)).1, [PolicyEntry::Compression(BUCKET, None)]);
+}
+
+#[test]
+fn the_groups_of_a_class_are_open_while_a_rule_uses_them() {
+    let mut root = with_bucket();
+    let is_open = |root: &Roots| root.root.map().groups[&PgId(ON_SSD)].open;
+    assert_ne!(root.send(set_rule(BUCKET, root.root.map().epoch, Vec::new())), done());
+    let added = vec![group(ON_SSD, OWN, &[1, 2, 3, 4])];
+    assert_eq!(root.send(set_rule(BUCKET, root.root.map().epoch, added)), done());
+    assert_eq!(root.send(set_rule(BucketId::DEFAULT, root.root.map().epoch, Vec::new())), done());
+    root.send(RootOp::Policy(PolicyOp::RemoveRule(BucketId::DEFAULT)));
+    assert!(is_open(&root));
+    root.send(set(&root, Some(OWN), vec![group(ON_SSD + 9, OWN, &[1, 2, 3, 4])]));
+    assert!(!is_open(&root), "a profile replaces the rule");
+    assert_eq!(root.send(set_rule(BUCKET, root.root.map().epoch, Vec::new())), done());
+    assert!(is_open(&root) && root.root.map().profiles.is_empty());
 }

@@ -402,6 +402,14 @@ pub(crate) fn extent(counter: u64, length: u64, missing: &[u8]) -> Extent {
     }
 }
 
+/// The same content in `stored` bytes.
+pub(crate) fn compressed(extent: Extent, stored: u64) -> Extent {
+    let (length, mut plain) = (extent.length, extent);
+    (plain.length, plain.cell_bytes) = (stored, CELL_BYTES_MAX);
+    let crc64 = plain.crc64;
+    plain.into_compressed(length, crc64)
+}
+
 /// What the same content is under another code.
 pub(crate) fn recoded(extent: &Extent, counter: u64, missing: &[u8]) -> Extent {
     Extent {

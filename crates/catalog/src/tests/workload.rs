@@ -152,7 +152,11 @@ impl Workload {
                 RangeOp::MarkLost(Box::new(MarkLost { owner, extent, slots }))
             }
             _ => {
-                let copy = recoded(&extent, self.unique(), &[0]);
+                let mut copy = recoded(&extent, self.unique(), &[0]);
+                if self.has_compression() {
+                    copy.cell_bytes = CELL_BYTES_MAX;
+                    copy = self.sometimes_compressed(copy);
+                }
                 recode(owner, extent, copy)
             }
         })
@@ -163,9 +167,22 @@ impl Workload {
         let mut content = inline(self.pick(&["", "tail"]).unwrap());
         for _ in 0..count {
             let missing = self.pick(&[None, Some(2)]).unwrap();
-            content.extents.push(extent(self.unique(), 5, missing.as_slice()));
+            let plain = extent(self.unique(), 5, missing.as_slice());
+            content.extents.push(self.sometimes_compressed(plain));
         }
         content
+    }
+
+    fn has_compression(&self) -> bool {
+        self.range.apply_version() >= STORAGE_POLICY_VERSIONS.ranges
+    }
+
+    fn sometimes_compressed(&self, extent: Extent) -> Extent {
+        if self.has_compression() && extent.id.counter.is_multiple_of(3) {
+            compressed(extent, 2)
+        } else {
+            extent
+        }
     }
 
     fn condition(&mut self) -> WriteCondition {

@@ -22,6 +22,7 @@ use crate::{ClientConfig, Failure};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ashlar_host::{Host, Monotonic, TaskKind, Turns};
 use ashlar_placement::Chooser;
+use ashlar_types::storage_policy::StoragePolicy;
 use ashlar_types::{
     ApplyVersions, BUCKET_PROFILES_APPLY_VERSION, ClusterMap, DiskId, Epoch, NodeId,
     ReplicaDirectory, RootAnswer, RootCommand, RootOp, RootOutcome, RootQuery, RootRefusal,
@@ -49,6 +50,10 @@ const OVERTAKEN_PART: u32 = 16;
 /// Caps that share at 16 MiB. A larger budget is meant for more streams, not for more connections
 /// to a hung node.
 const OVERTAKEN_PAGES_MAX: u32 = 4096;
+/// The fraction (1/n) of the memory budget that the decompressed frames of slow readers can hold.
+const FRAMES_PART: u32 = 8;
+/// A short read of a compressed extent holds up to 1 MiB, so together they take at most an eighth of the budget again.
+const PAGES_PER_SHORT_READ: u32 = 2048;
 /// The limit for idle buffers. They need only cover the next streams, not the peak.
 const IDLE_BYTES_MAX: u64 = 256 << 20;
 /// The minimum cost of a shard read: its connection, with buffers and keys.
@@ -69,6 +74,8 @@ pub(crate) struct Inner {
     pub(crate) chooser: ArcSwap<Chooser>,
     /// The profile of small extents in `map`. Finding it visits every placement group.
     pub(crate) small_profile: ArcSwap<Option<ashlar_types::Profile>>,
+    /// The storage policy, and the map epoch at which it was read. The inner pointer changes only with the policy.
+    pub(crate) policy: ArcSwap<(Epoch, Arc<StoragePolicy>)>,
     /// See [`crate::Client::set_replication_limit`].
     pub(crate) replication_limit: AtomicU64,
     pub(crate) inline_limits: crate::state::inline_limits::InlineLimits,
@@ -114,6 +121,10 @@ pub(crate) struct Inner {
     memory_pages: u32,
     /// The memory budget for overtaken reads, separate from that of live streams.
     overtaken: Arc<Semaphore>,
+    /// Limits the share of `memory` that slow readers hold in decompressed frames.
+    frames: Arc<Semaphore>,
+    /// Limits the concurrent reads that decompress a frame for a small part of it.
+    pub(crate) short_reads: Arc<Semaphore>,
     /// Paces background writes to each disk.
     turns: Turns<DiskId>,
     /// The highest journal revision known to have reached every node.
@@ -133,6 +144,7 @@ impl Inner {
             multiplexer: Multiplexer::new(host.clone(), dialer.clone()),
             map: ArcSwap::default(),
             small_profile: ArcSwap::default(),
+            policy: ArcSwap::default(),
             replication_limit: AtomicU64::new(ashlar_types::SMALL_EXTENT_BYTES_MAX),
             inline_limits: Default::default(),
             chooser: ArcSwap::from_pointee(Chooser::new(&ClusterMap::default())),
@@ -169,6 +181,10 @@ impl Inner {
             memory: Arc::new(Semaphore::new(memory_pages as usize)),
             memory_pages,
             overtaken: Arc::new(Semaphore::new(overtaken_pages as usize)),
+            frames: Arc::new(Semaphore::new((memory_pages / FRAMES_PART) as usize)),
+            short_reads: Arc::new(Semaphore::new(
+                (memory_pages / PAGES_PER_SHORT_READ).max(2) as usize
+            )),
             turns: Turns::default(),
             host,
             dialer,
@@ -512,6 +528,13 @@ impl Inner {
             self.host.clock.sleep(from - now).await;
         }
         turn
+    }
+
+    /// Reserves memory to keep a decompressed frame, if it is available now.
+    pub(crate) fn reserve_for_frame(&self, bytes: u64) -> Option<[OwnedSemaphorePermit; 2]> {
+        let pages = u32::try_from(bytes.div_ceil(MEMORY_PAGE_BYTES)).ok()?;
+        let take = |budget: &Arc<Semaphore>| budget.clone().try_acquire_many_owned(pages).ok();
+        Some([take(&self.frames)?, take(&self.memory)?])
     }
 
     /// Reserves memory for `reads` overtaken shard reads of `each` bytes, if it is available now.

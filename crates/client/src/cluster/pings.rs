@@ -89,9 +89,9 @@ impl Client {
         u64::try_from(sum % u128::from(u64::MAX)).unwrap_or(0)
     }
 
-    /// The disks that share a device, as their nodes last reported.
+    /// The disks that share a device, as their nodes last reported, and the classes of the disks.
     pub fn devices(&self) -> Devices {
-        self.0.health.devices()
+        self.0.health.devices().with_classes(self.storage_policy().disks.clone())
     }
 
     /// Whether the node of a disk responds, but neither serves the disk nor is opening it.

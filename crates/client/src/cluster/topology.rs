@@ -1,17 +1,18 @@
-//! This client's copy of the cluster map and the replica directory, which the root updates with increments.
+//! This client's copy of the cluster map, the storage policy and the replica directory, which the root updates with increments.
 //!
 //! Each call is a linearizable read of its own. It applies the answer to the copy whose state it sent, so concurrent calls
 //! neither wait for nor disturb each other.
 
 use super::call::{Attempt, Target, Verb};
 use super::inner::Inner;
-use crate::Failure;
+use crate::{Client, Failure};
 use arc_swap::ArcSwap;
 use ashlar_host::Monotonic;
-use ashlar_types::topology::Topology;
+use ashlar_types::storage_policy::{Compression, PolicyEntry, StoragePolicy};
+use ashlar_types::topology::{Topology, WITH_POLICY};
 use ashlar_types::{
-    ClusterMap, Epoch, Profile, RangeDescriptor, ReplicaDirectory, RootAnswer, RootQuery, decode,
-    encode,
+    BucketId, ClusterMap, Profile, RangeDescriptor, ReplicaDirectory, RootAnswer, RootQuery,
+    decode, encode,
 };
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -25,8 +26,8 @@ const FALLBACK_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(crate) struct TopologyCache {
-    /// The copy, and when the read that produced it began.
-    copy: ArcSwap<(Topology, Option<Monotonic>)>,
+    /// The copy, when the read that produced it began, and the policy in the same state.
+    copy: ArcSwap<(Topology, Option<Monotonic>, Arc<StoragePolicy>)>,
     unsupported_until: Mutex<Monotonic>,
     /// Held by the poller that reads for all.
     polling: tokio::sync::Mutex<()>,
@@ -73,27 +74,60 @@ impl Inner {
         let state = base.0.state.map(|state| state.to_be_bytes().to_vec());
         attempt.known_replicas = Some(state.unwrap_or_default().into());
         // An earlier release ignores the state, and answers that it has no newer map.
-        let query = encode(&RootQuery::Map { newer_than: Some(Epoch(u64::MAX)) });
+        let query = encode(&RootQuery::Map { newer_than: Some(WITH_POLICY) });
         let answered = self.call(Target::Root, Verb::Query, query.into(), &mut attempt).await;
         let body = answered.map_err(|unanswered| unanswered.to_string())?.body;
-        match decode(&body).map_err(|error| error.to_string())? {
-            RootAnswer::Topology(update) => {
-                let topology = base.0.updated(*update);
-                self.install_map(topology.map.clone());
-                self.root_is_down.store(false, Ordering::Relaxed);
-                // Of concurrent reads, the one that began last is kept.
-                let read = Arc::new((topology.clone(), Some(began)));
-                cache.copy.rcu(|kept| Arc::clone(if kept.1 > read.1 { kept } else { &read }));
-                Ok(Some(topology))
-            }
+        let (update, entries) = match decode(&body).map_err(|error| error.to_string())? {
+            RootAnswer::Topology(update) => (update, Vec::new()),
+            RootAnswer::TopologyAndPolicy(update, entries) => (update, entries),
             RootAnswer::Map(_) => {
                 *cache.unsupported_until.lock() = self.host.clock.now() + FALLBACK_FOR;
-                Ok(None)
+                return Ok(None);
             }
-            RootAnswer::NotBootstrapped => Err("the cluster is not bootstrapped yet".to_owned()),
-            _ => Err("unexpected response type for the topology".to_owned()),
+            RootAnswer::NotBootstrapped => {
+                return Err("the cluster is not bootstrapped yet".to_owned());
+            }
+            _ => return Err("unexpected response type for the topology".to_owned()),
+        };
+        let policy = updated_policy(&base.2, update.is_reset, entries);
+        let topology = base.0.updated(*update);
+        // Those who wait for the map must find its policy.
+        if topology.map.epoch > self.policy.load().0 {
+            let read = Arc::new((topology.map.epoch, policy.clone()));
+            self.policy.rcu(|kept| Arc::clone(if kept.0 >= read.0 { kept } else { &read }));
         }
+        self.install_map(topology.map.clone());
+        self.root_is_down.store(false, Ordering::Relaxed);
+        // Of concurrent reads, the one that began last is kept.
+        let read = Arc::new((topology.clone(), Some(began), policy));
+        cache.copy.rcu(|kept| Arc::clone(if kept.1 > read.1 { kept } else { &read }));
+        Ok(Some(topology))
     }
+}
+
+impl Client {
+    /// The cached storage policy. After [`Client::map_now`] it is at least as new as that map.
+    pub fn storage_policy(&self) -> Arc<StoragePolicy> {
+        self.0.policy.load().1.clone()
+    }
+
+    /// The compression setting that applies to a bucket, according to the cached policy.
+    pub fn compression(&self, bucket: BucketId) -> Compression {
+        self.0.policy.load().1.compression_of(bucket)
+    }
+}
+
+/// An unchanged policy is shared with `old`.
+fn updated_policy(
+    old: &Arc<StoragePolicy>,
+    is_reset: bool,
+    entries: Vec<PolicyEntry>,
+) -> Arc<StoragePolicy> {
+    let mut new = if is_reset { Arc::default() } else { old.clone() };
+    for entry in entries {
+        Arc::make_mut(&mut new).set(entry);
+    }
+    if is_reset && new == *old { old.clone() } else { new }
 }
 
 /// The ranges that own keys. The root and merged ranges are listed with an empty interval.
@@ -102,8 +136,9 @@ pub(crate) fn data_ranges(directory: &ReplicaDirectory) -> Vec<RangeDescriptor> 
     ranges.filter(|range| !range.interval.is_empty()).cloned().collect()
 }
 
-/// The profile for small extents: the one with the most full copies among those that have groups.
+/// The profile for small extents: the one with the most full copies among those that have groups on all disks.
 pub(crate) fn small_profile(map: &ClusterMap) -> Option<Profile> {
-    let profiles = map.groups.values().map(|group| group.profile);
+    let profiles =
+        map.groups.values().filter(|group| group.id.device().is_none()).map(|group| group.profile);
     profiles.filter(|profile| map.is_for_small(*profile)).max()
 }

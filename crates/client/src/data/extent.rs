@@ -16,6 +16,7 @@
 //! shorter than announced.
 
 use super::cell::Cell;
+use super::choose::Demand;
 use super::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError};
 use super::stripe::Stripe;
 use crate::cluster::deadline::note_progress;
@@ -106,6 +107,8 @@ pub(crate) struct ExtentWriter {
     rerouting: Rerouting,
     /// The groups of earlier attempts, to which the write cannot move.
     failed_groups: BTreeSet<PgId>,
+    /// Selects the tables to which it can move.
+    demand: Demand,
     /// The caller has dropped the content, so the extent must stay readable.
     is_only_copy: bool,
     /// See [`ExtentFailed::avoid`].
@@ -194,6 +197,7 @@ impl ExtentWriter {
             others_moved: Duration::ZERO,
             rerouting: Rerouting::Never,
             failed_groups: BTreeSet::new(),
+            demand: (bucket, length),
             is_only_copy: false,
             avoid: BTreeSet::new(),
             group,
@@ -203,8 +207,13 @@ impl ExtentWriter {
         writer
     }
 
-    pub(crate) fn set_rerouting(&mut self, rerouting: Rerouting, failed_groups: BTreeSet<PgId>) {
-        (self.rerouting, self.failed_groups) = (rerouting, failed_groups);
+    pub(crate) fn set_rerouting(
+        &mut self,
+        rerouting: Rerouting,
+        demand: Demand,
+        failed_groups: BTreeSet<PgId>,
+    ) {
+        (self.rerouting, self.demand, self.failed_groups) = (rerouting, demand, failed_groups);
     }
 
     pub(crate) fn mark_as_only_copy(&mut self) {
@@ -701,7 +710,7 @@ impl ExtentWriter {
         if self.rerouting == Rerouting::StalledDisks && stays_readable {
             choices.extend([disks_of(nodes), disks]);
         }
-        let (extent, mut tried) = ((self.bucket, self.length()), self.failed_groups.clone());
+        let (extent, mut tried) = (self.demand, self.failed_groups.clone());
         tried.insert(self.group.id);
         choices
             .into_iter()

@@ -1,9 +1,12 @@
 //! The limit up to which content is stored in the metadata, and the move of longer content to the data disks.
 
+use super::source::Source;
+use super::writer::Form;
 use crate::{Client, Failure};
+use ashlar_types::devices::Table;
 use ashlar_types::{
-    ExtentOwner, INLINE_BYTES_MAX, INLINE_BYTES_MIN, NodeId, Profile, RangeOp, Refusal, RootAnswer,
-    RootOp, RootQuery, SCALE_VERSIONS,
+    ExtentOwner, INLINE_BYTES_MAX, INLINE_BYTES_MIN, NodeId, RangeOp, Refusal, RootAnswer, RootOp,
+    RootQuery, SCALE_VERSIONS,
 };
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
@@ -68,11 +71,13 @@ impl Client {
         &self,
         owner: ExtentOwner,
         bytes: Bytes,
-        profile: Profile,
+        table: Table,
     ) -> Result<bool, Failure> {
         let at = owner.at().clone();
-        let mut writer = self.writer(at.bucket, Some(bytes.len() as u64)).await?;
-        Box::pin(writer.copy_bytes(bytes, profile)).await?;
+        let length = bytes.len() as u64;
+        let mut writer = self.writer(at.bucket, Some(length)).await?;
+        Box::pin(writer.copy_from((Source::Memory([bytes].into()), length), table, Form::Plain))
+            .await?;
         let (content, ticket) = writer.finish().await?;
         match self.execute(Some(ticket), &at, RangeOp::MoveInline(Box::new(owner), content)).await {
             Ok(_) => Ok(true),

@@ -1,10 +1,12 @@
 //! Reads an object's content, piece by piece. Runs of whole stripes are streamed, and the rest is
-//! fetched in windows.
+//! fetched in windows. Compressed extents are read frame by frame.
 //!
 //! No byte is returned before its block's checksum has been verified. If an extent is read from
 //! start to end, its CRC64 is also checked before the last stripe is returned. Only that check
 //! detects a shard that was rebuilt incorrectly.
 
+use super::frame_stream::{FrameStream, SharedTable};
+use super::frames::{FRAME_BYTES, content_span, corrupt, frame_at};
 use super::shard::{Frames, joined};
 use super::stripe_stream::StripeStream;
 use super::window::geometry;
@@ -13,8 +15,9 @@ use crate::state::open_reads::OpenRead;
 use crate::{Client, Failure};
 use ashlar_crc::crc64;
 use ashlar_erasure::Geometry;
+use ashlar_types::layout::Encoding;
 use ashlar_types::{
-    Extent, KeyPoint, ObjectId, ObjectRecord, Piece, RangeAnswer, RangeQuery, VersionId,
+    Extent, ExtentId, KeyPoint, ObjectId, ObjectRecord, Piece, RangeAnswer, RangeQuery, VersionId,
     VersionName,
 };
 use bytes::Bytes;
@@ -23,6 +26,7 @@ use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
 
 /// The size of a window, large enough to amortise a request. A window spans at least one stripe.
 const WINDOW_BYTES: u64 = 1 << 20;
@@ -43,18 +47,42 @@ pub enum ReadAhead {
 /// A part of the content that is requested at once.
 enum Window {
     Streamed(Box<StripeStream>),
+    Compressed(Box<FrameStream>),
     Inline(Bytes),
     Stored { extent: Arc<Extent>, from: u64, to: u64 },
 }
 
-/// The next part of a window, and the stream that has the rest of it.
-type Fetched = Result<(Part, Option<Box<StripeStream>>), Failure>;
+/// The next part of a window, and the rest of it.
+type Fetched = Result<(Part, Option<Window>), Failure>;
 
 /// Fetched bytes, with their extent and offsets unless they are inline.
 #[derive(Default)]
 struct Part {
     frames: Frames,
     extent: Option<(Arc<Extent>, u64, u64)>,
+    /// For a decompressed frame that exceeds the read-ahead.
+    memory: Option<[OwnedSemaphorePermit; 2]>,
+}
+
+impl Part {
+    fn of(extent: Arc<Extent>, span: Range<u64>, frames: Frames) -> Self {
+        Self { frames, extent: Some((extent, span.start, span.end)), memory: None }
+    }
+
+    /// Fits a decompressed frame to a read-ahead of `bytes_max`. It is kept whole if memory is spare, because a part that is
+    /// dropped must be decompressed again. Returns whether it was shortened.
+    fn limit(&mut self, inner: &Inner, bytes_max: u64) -> bool {
+        let Some((extent, from, to)) = &mut self.extent else { return false };
+        if extent.encoding() != Encoding::Zstd || *to - *from <= bytes_max {
+            return false;
+        }
+        self.memory = inner.reserve_for_frame(FRAME_BYTES);
+        if self.memory.is_none() {
+            *to = *from + bytes_max;
+            self.frames[0].truncate(usize::try_from(bytes_max).unwrap_or(usize::MAX));
+        }
+        self.memory.is_none()
+    }
 }
 
 /// Identifies the content that is being read.
@@ -120,7 +148,7 @@ impl Client {
         to: u64,
     ) -> ObjectReader {
         let (inner, pieces) = (self.0.clone(), pieces.into());
-        let plan = Plan { inner, read, content, pieces, next: from, to };
+        let plan = Plan { inner, read, content, pieces, next: from, to, table: None };
         plan.pin();
         ObjectReader {
             plan,
@@ -183,6 +211,13 @@ impl ObjectReader {
         self.plan.next = self.position;
     }
 
+    /// Like [`ObjectReader::release`], but only if the reader holds a decompressed frame beyond its read-ahead.
+    pub fn release_frame(&mut self) {
+        if self.current.memory.is_some() {
+            self.release();
+        }
+    }
+
     fn drop_current(&mut self) {
         (self.current, self.returned, self.checked_before) = (Part::default(), 0, self.checked);
     }
@@ -214,17 +249,18 @@ impl ObjectReader {
         self.fetches.pop_front();
         self.plan.read.check_age(inner.host.clock.now())?;
         let (mut part, rest) = part?;
+        let is_cut = matches!(ahead, ReadAhead::Bytes(bytes) if part.limit(&inner, bytes.max(1)));
         self.checked.check(&part)?;
         match rest {
-            Some(stream) if ahead == ReadAhead::Full => {
-                self.fetches.push_front(fetch(inner, Window::Streamed(stream)).boxed());
+            Some(rest) if ahead == ReadAhead::Full => {
+                self.fetches.push_front(fetch(inner, rest).boxed());
             }
-            Some(_) => {
+            None if !is_cut => {}
+            _ => {
                 self.fetches.clear();
                 self.plan.next =
                     self.position + part.frames.iter().map(Bytes::len).sum::<usize>() as u64;
             }
-            None => {}
         }
         if ahead != ReadAhead::Full {
             let bytes = joined(&part.frames);
@@ -243,15 +279,20 @@ impl std::fmt::Debug for ObjectReader {
 
 async fn fetch(inner: Arc<Inner>, window: Window) -> Fetched {
     match window {
-        Window::Inline(bytes) => Ok((Part { frames: Frames::from([bytes]), extent: None }, None)),
+        Window::Inline(bytes) => Ok((Part { frames: [bytes].into(), ..Part::default() }, None)),
         Window::Stored { extent, from, to } => {
             let frames = inner.read_window(&extent, from, to).await?;
-            Ok((Part { frames, extent: Some((extent, from, to)) }, None))
+            Ok((Part::of(extent, from..to, frames), None))
         }
         Window::Streamed(mut stream) => {
             let (span, frames) = stream.next_stripe().await?;
-            let part = Part { frames, extent: Some((stream.extent.clone(), span.start, span.end)) };
-            Ok((part, (!stream.has_ended()).then_some(stream)))
+            let part = Part::of(stream.extent.clone(), span, frames);
+            Ok((part, (!stream.has_ended()).then_some(Window::Streamed(stream))))
+        }
+        Window::Compressed(mut stream) => {
+            let (span, bytes) = stream.next_frame().await?;
+            let part = Part::of(stream.extent.clone(), span, [bytes].into());
+            Ok((part, (!stream.has_ended()).then_some(Window::Compressed(stream))))
         }
     }
 }
@@ -272,6 +313,8 @@ struct Plan {
     pieces: VecDeque<Piece>,
     next: u64,
     to: u64,
+    /// Of the last compressed extent.
+    table: Option<(ExtentId, SharedTable)>,
 }
 
 impl Plan {
@@ -310,6 +353,18 @@ impl Plan {
                     let window = Window::Inline(bytes.slice(within(self.next)..within(end)));
                     self.next = end;
                     window
+                }
+                Piece::Extent { extent, .. } if extent.encoding() == Encoding::Zstd => {
+                    let (from, mut to) = (self.next - start, end - start);
+                    if ahead != ReadAhead::Full {
+                        to = to.min(content_span(extent, frame_at(from)).end);
+                    }
+                    self.next = start + to;
+                    self.table.take_if(|(id, _)| *id != extent.id);
+                    let (_, table) = self.table.get_or_insert_with(|| (extent.id, Arc::default()));
+                    let (inner, extent) = (self.inner.clone(), Arc::new(extent.clone()));
+                    let stream = FrameStream::new(inner, extent, table.clone(), from..to);
+                    Window::Compressed(Box::new(stream))
                 }
                 Piece::Extent { extent, .. } => {
                     let extent = Arc::new(extent.clone());
@@ -369,7 +424,7 @@ fn streamed_stripes(geometry: &Geometry, from: u64, to: u64) -> Option<Range<u64
 /// Windows end at stripe boundaries, so that no cell is requested twice. An invalid cell size is
 /// rejected when the window is read.
 fn window_end(extent: &Extent, from: u64) -> u64 {
-    let stripe = (u64::from(extent.cell_bytes) * u64::from(extent.profile.data)).max(1);
+    let stripe = (u64::from(extent.stored_cell_bytes()) * u64::from(extent.profile.data)).max(1);
     let window = (WINDOW_BYTES / stripe).max(1) * stripe;
     (from / window + 1) * window
 }
@@ -399,9 +454,7 @@ impl WholeExtent {
         let Some((extent, from, to)) = &part.extent else { return Ok(()) };
         self.update(*from, part.frames.iter());
         if *to == extent.length && self.digest.is_some_and(|crc| crc != extent.crc64) {
-            metrics::counter!("ashlar_client_corrupt_extents_total").increment(1);
-            tracing::error!(extent = %extent.id, "extent checksum does not match the metadata");
-            return Err(Failure::Corrupt { extent: Box::new(Extent::clone(extent)) });
+            return Err(corrupt(extent));
         }
         Ok(())
     }

@@ -6,6 +6,7 @@
 //! rejected if the extent has been freed meanwhile. Existing shards are never modified (D4).
 
 use super::cell::Cell;
+use super::frames::{corrupt, stored_crc64};
 use super::shard::{CellBody, Home, Progress, ShardCrc, ShardEnd, ShardError};
 use super::stripe::Stripe;
 use super::window::geometry;
@@ -203,10 +204,8 @@ impl Inner {
             turn.sends(geometry.cell_len(stripe));
             self.feed(&mut columns, &cells).await?;
         }
-        if crc != extent.crc64 {
-            metrics::counter!("ashlar_client_corrupt_extents_total").increment(1);
-            tracing::error!(extent = %extent.id, "extent checksum does not match the metadata");
-            return Err(Failure::Corrupt { extent: Box::new(extent.clone()) });
+        if crc != stored_crc64(extent) {
+            return Err(corrupt(extent));
         }
         let ended = columns.into_iter().map(|column| {
             if column.cells.is_some() {

@@ -126,7 +126,7 @@ impl StripeStream {
                 }
             }
         }
-        self.inner.finish_overtaken(reads, self.extent.cell_bytes.into());
+        self.inner.finish_overtaken(reads, self.extent.stored_cell_bytes().into());
         Some(cells)
     }
 
@@ -196,7 +196,7 @@ impl StripeStream {
                 .filter_map(|slot| self.shard(slot, self.stripes.start + 1));
             let probes = all.filter(|shard| is_slow(shard) && health.may_probe(shard.disk()));
             let probes = probes.map(|shard| self.read(shard)).collect();
-            self.inner.finish_overtaken(probes, self.extent.cell_bytes.into());
+            self.inner.finish_overtaken(probes, self.extent.stored_cell_bytes().into());
         } else if let Some(index) = self.shards.iter().position(is_slow)
             && self
                 .spares(self.open_slots())
@@ -236,7 +236,7 @@ impl StripeStream {
         let homes = disks.filter_map(|disk| Home::of(&map, disk)).collect();
         let range = geometry.shard_offset(self.stripes.start)
             ..geometry.shard_offset(end).min(geometry.shard_bytes());
-        ShardStream::new(extent.id, slot, homes, range, extent.cell_bytes.into())
+        ShardStream::new(extent.id, slot, homes, range, extent.stored_cell_bytes().into())
     }
 
     /// The data cells in order, without the padding of the last stripe.

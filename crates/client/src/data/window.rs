@@ -41,7 +41,7 @@ const ROUNDS: [Duration; 4] = [
 ];
 
 impl Inner {
-    /// Reads the bytes `from..to` of an extent.
+    /// Reads the stored bytes `from..to` of an extent.
     pub(crate) async fn read_window(
         self: &Arc<Self>,
         extent: &Extent,

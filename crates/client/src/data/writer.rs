@@ -19,20 +19,30 @@
 //! continues in a new one, or restarts the extent if its content is still in memory. No check
 //! happens while the sender is idle. If the disks abort the streams during that time, content that
 //! only they held is gone and the write fails.
+//!
+//! In a bucket with compression, each extent begins in a [`Compressor`]. If its first bytes do not compress, it is streamed as usual.
 
+mod compressed;
+mod copy;
+
+use super::choose::Demand;
+use super::compressor::Compressor;
 use super::extent::{ExtentFailed, ExtentWriter, Rerouting, Sealed};
+use super::frames::COMPRESSED_BYTES_MIN;
+use super::source::Source;
 use crate::cluster::deadline::note_progress;
 use crate::cluster::inner::Inner;
 use crate::metadata::execute::Ticket;
 use crate::state::session::OpenSeq;
 use crate::{Client, Failure};
-use ashlar_erasure::Geometry;
+use ashlar_types::storage_policy::Compression;
 use ashlar_types::{
-    BucketId, Content, DiskId, EXTENT_BYTES_MAX, Extent, ExtentId, PgId, PlacementGroup, Profile,
-    bug,
+    BucketId, Content, DiskId, EXTENT_BYTES_MAX, Extent, ExtentId, PgId, PlacementGroup, bug,
 };
 use bytes::{Bytes, BytesMut};
-use std::collections::{BTreeMap, BTreeSet};
+pub(super) use compressed::Form;
+use copy::{CopyFailed, copy};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
@@ -53,6 +63,13 @@ const NEWER_MAP_TIMEOUT: Duration = Duration::from_millis(100);
 pub struct ObjectWriter {
     inner: Arc<Inner>,
     bucket: BucketId,
+    /// The storage class or bucket whose tables are used.
+    placed_as: BucketId,
+    compresses: bool,
+    /// The next extent, while it is being compressed. `extent` is `None` meanwhile.
+    compressor: Option<Box<Compressor>>,
+    /// Describes the extent that is being written.
+    form: Form,
     seq: Option<OpenSeq>,
     length: u64,
     written: u64,
@@ -82,14 +99,6 @@ struct Run {
     retained: Option<Vec<Bytes>>,
 }
 
-/// Why an extent could not be copied.
-enum CopyFailed {
-    /// The source could not be read.
-    Source(Failure),
-    /// The copy could not be written.
-    Target(ExtentFailed),
-}
-
 impl std::fmt::Debug for ObjectWriter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (length, written) = (self.length, self.written);
@@ -114,6 +123,10 @@ impl Client {
         Ok(ObjectWriter {
             inner: self.0.clone(),
             bucket,
+            placed_as: bucket,
+            compresses: self.compression(bucket) != Compression::Off,
+            compressor: None,
+            form: Form::Plain,
             seq: Some(session.open_seq()),
             length,
             written: 0,
@@ -131,17 +144,14 @@ impl Client {
     }
 }
 
-fn whole_group(
-    inner: &Inner,
-    id: ExtentId,
-    profile: Profile,
-    shard_bytes: u64,
-) -> Result<PlacementGroup, Failure> {
-    let reason = || format!("no {profile} placement group has all its disks writable");
-    inner.whole_group(id, profile, shard_bytes).ok_or_else(|| Failure::unavailable(reason()))
-}
-
 impl ObjectWriter {
+    /// Writes to the devices of this storage class, if it has a device rule. Otherwise re-encoding applies the class later.
+    pub fn set_storage_class(&mut self, class: BucketId) {
+        if self.inner.policy.load().1.rules.contains_key(&class) {
+            self.placed_as = class;
+        }
+    }
+
     /// Writes the next bytes. Waits while the disks are busy, which applies back-pressure to the
     /// sender.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), Failure> {
@@ -186,6 +196,9 @@ impl ObjectWriter {
 
     /// Ends the current extent, if any, and returns the bytes that must be written again.
     async fn interrupt(&mut self) -> Result<Vec<Bytes>, Failure> {
+        if self.compressor.is_some() {
+            return Ok(Box::pin(self.end_compressed()).await?.into_iter().collect());
+        }
         let Some(run) = self.extent.take() else { return Ok(Vec::new()) };
         if let Some(id) = run.writer.id_if_unsent() {
             self.unreferenced.remove(&id);
@@ -220,31 +233,50 @@ impl ObjectWriter {
     }
 
     async fn write_all(&mut self, mut bytes: Bytes) -> Result<(), Failure> {
-        while !bytes.is_empty() {
-            let rest = self.length - self.written;
-            if self.extent.is_none() && rest <= self.inline_limit {
+        // Follows `bytes`, after the compressor has returned some.
+        let mut later = VecDeque::new();
+        loop {
+            if bytes.is_empty() {
+                let Some(next) = later.pop_front() else { return Ok(()) };
+                bytes = next;
+            } else if self.extent.is_some() {
+                self.write_part(&mut bytes).await?;
+            } else if self.compressor.is_some() {
+                if let Some(returned) = Box::pin(self.compress_part(&mut bytes)).await? {
+                    later.push_front(std::mem::replace(&mut bytes, returned));
+                }
+            } else if self.length - self.written <= self.inline_limit {
                 self.written += bytes.len() as u64;
-                self.tail.extend_from_slice(&bytes);
-                return Ok(());
+                self.tail.extend_from_slice(&std::mem::take(&mut bytes));
+            } else if self.compresses && self.next_length() >= COMPRESSED_BYTES_MIN {
+                self.compressor = Some(Box::new(Compressor::new(self.next_length())));
+            } else {
+                self.begin_extent(self.next_length(), Form::Plain).await?;
             }
-            if self.extent.is_none() {
-                let end = if self.batch_end > self.written { self.batch_end } else { self.length };
-                self.begin_extent((end - self.written).min(EXTENT_BYTES_MAX)).await?;
-            }
-            self.write_part(&mut bytes).await?;
         }
-        Ok(())
     }
 
-    async fn begin_extent(&mut self, length: u64) -> Result<(), Failure> {
+    /// The most content that the next extent can have.
+    fn next_length(&self) -> u64 {
+        let end = if self.batch_end > self.written { self.batch_end } else { self.length };
+        (end - self.written).min(EXTENT_BYTES_MAX)
+    }
+
+    async fn begin_extent(&mut self, length: u64, form: Form) -> Result<(), Failure> {
+        self.form = form;
         let writer = self.open_extent(length).await?;
         self.extent = Some(Run { writer, retained: Some(Vec::new()) });
         Ok(())
     }
 
+    /// For the current extent, which stores `length` bytes.
+    fn demand(&self, length: u64) -> Demand {
+        (self.placed_as, self.form.content_length().unwrap_or(length))
+    }
+
     async fn open_extent(&mut self, length: u64) -> Result<ExtentWriter, Failure> {
         let id = self.next_extent();
-        let (extent, tried) = ((self.bucket, length), &self.failed_groups);
+        let (extent, tried) = (self.demand(length), &self.failed_groups);
         let group = if !self.avoided.is_empty()
             && let Some(group) = self.inner.group_without(id, extent, tried, &self.avoided)
         {
@@ -260,7 +292,7 @@ impl ObjectWriter {
             1 => Rerouting::SilentNodes,
             _ => Rerouting::Never,
         };
-        writer.set_rerouting(rerouting, self.failed_groups.clone());
+        writer.set_rerouting(rerouting, extent, self.failed_groups.clone());
         Ok(writer)
     }
 
@@ -276,57 +308,6 @@ impl ObjectWriter {
         writer
     }
 
-    /// Writes a copy of `source` as the whole content, in one extent of `profile`. Fails unless
-    /// every shard is stored.
-    pub(crate) async fn copy_from(
-        &mut self,
-        source: &Extent,
-        profile: Profile,
-    ) -> Result<(), Failure> {
-        let (id, inner) = (self.next_extent(), self.inner.clone());
-        let shard_bytes = Geometry::for_extent(profile, source.length).shard_bytes();
-        let whole_group = || whole_group(&inner, id, profile, shard_bytes);
-        let mut turn = inner.throttle_background(&whole_group()?.homes, shard_bytes).await;
-        // Choose again, because the map or disk health may have changed during the wait.
-        let writer = self.extent_in(whole_group()?, id, source.length);
-        let sends = |bytes: u64| turn.sends(bytes.div_ceil(u64::from(profile.data)));
-        let copied = match copy(&self.inner, source, writer, sends).await {
-            Ok(extent) => extent,
-            Err(CopyFailed::Source(failure)) => return Err(failure),
-            Err(CopyFailed::Target(failed)) => {
-                return Err(Failure::unavailable(failed.to_string()));
-            }
-        };
-        self.append_copy(copied)
-    }
-
-    /// Like [`Self::copy_from`], for content in memory.
-    pub(crate) async fn copy_bytes(
-        &mut self,
-        mut bytes: Bytes,
-        profile: Profile,
-    ) -> Result<(), Failure> {
-        let (id, inner, length) = (self.next_extent(), self.inner.clone(), self.length);
-        let shard_bytes = Geometry::for_extent(profile, length).shard_bytes();
-        let whole_group = || whole_group(&inner, id, profile, shard_bytes);
-        let mut turn = inner.throttle_background(&whole_group()?.homes, shard_bytes).await;
-        let mut writer = self.extent_in(whole_group()?, id, length);
-        turn.sends(shard_bytes);
-        let unavailable = |failed: ExtentFailed| Failure::unavailable(failed.to_string());
-        writer.write(&mut bytes).await.map_err(unavailable)?;
-        let copied = writer.finish().await.map_err(unavailable)?;
-        self.append_copy(copied)
-    }
-
-    fn append_copy(&mut self, copied: Extent) -> Result<(), Failure> {
-        if !copied.missing.is_empty() {
-            return Err(Failure::unavailable("a disk failed while the copy was being written"));
-        }
-        self.written = copied.length;
-        self.append(copied);
-        Ok(())
-    }
-
     /// Writes as much of `bytes` as fits in the current extent, and ends the extent if it is full
     /// or has failed.
     async fn write_part(&mut self, bytes: &mut Bytes) -> Result<(), Failure> {
@@ -337,6 +318,7 @@ impl ObjectWriter {
         let offered = bytes.clone();
         let end = run.writer.write(bytes).await;
         let taken = offered.slice(..offered.len() - bytes.len());
+        self.form.observe(run.writer.length() - run.writer.left(), &taken);
         self.written += taken.len() as u64;
         if let Some(retained) = &mut run.retained {
             retained.push(taken);
@@ -389,13 +371,7 @@ impl ObjectWriter {
             };
             self.after_failure(length, failed).await?;
             writer = self.open_extent(length).await?;
-            end = Ok(());
-            for part in &parts {
-                end = writer.write(&mut part.clone()).await;
-                if end.is_err() {
-                    break;
-                }
-            }
+            end = write_parts(&mut writer, &parts).await;
         }
     }
 
@@ -412,7 +388,9 @@ impl ObjectWriter {
                 self.after_failure(length, failed).await?;
                 self.rewrite(&extent).await
             }
-            Err(failed) => Err(self.inner.placement_failure(length, failed.to_string())),
+            Err(failed) => {
+                Err(self.inner.placement_failure(self.demand(length), failed.to_string()))
+            }
         }
     }
 
@@ -420,7 +398,7 @@ impl ObjectWriter {
     async fn rewrite(&mut self, short: &Extent) -> Result<(), Failure> {
         loop {
             let writer = self.open_extent(short.length).await?;
-            match copy(&self.inner, short, writer, |_| ()).await {
+            match copy(&self.inner, Source::Stored(short.clone(), 0), writer, |_| ()).await {
                 Ok(extent) => {
                     self.append(extent);
                     return Ok(());
@@ -440,7 +418,7 @@ impl ObjectWriter {
         self.failed_groups.insert(failed.group);
         self.failures += 1;
         if self.failures >= FAILURES_MAX || self.inner.is_overdue() {
-            return Err(self.inner.placement_failure(length, failed.to_string()));
+            return Err(self.inner.placement_failure(self.demand(length), failed.to_string()));
         }
         metrics::counter!("ashlar_client_rewritten_extents_total").increment(1);
         tracing::info!(%failed, "retrying an extent write in another placement group");
@@ -465,7 +443,7 @@ impl ObjectWriter {
     fn append(&mut self, extent: Extent) {
         note_progress();
         self.unreferenced.remove(&extent.id);
-        self.content.extents.push(extent);
+        self.content.extents.push(self.form.describe(extent));
     }
 
     /// Completes the write; all content is then durable (D1). The ticket permits the one command
@@ -516,31 +494,9 @@ impl Drop for ObjectWriter {
     }
 }
 
-/// Copies `source` through `writer` and verifies the result. Only one stripe is in memory at a
-/// time: the next is read once the connections have taken the previous one (S5). `sends` receives
-/// the length of each stripe.
-async fn copy(
-    inner: &Arc<Inner>,
-    source: &Extent,
-    mut writer: ExtentWriter,
-    mut sends: impl FnMut(u64),
-) -> Result<Extent, CopyFailed> {
-    let stripe = u64::from(source.cell_bytes) * u64::from(source.profile.data);
-    let mut from = 0;
-    while from < source.length {
-        let to = source.length.min(from + stripe);
-        let read = inner.read_window(source, from, to).await.map_err(CopyFailed::Source)?;
-        sends(to - from);
-        for mut frame in read {
-            writer.write(&mut frame).await.map_err(CopyFailed::Target)?;
-        }
-        writer.drained().await;
-        note_progress();
-        from = to;
+async fn write_parts(writer: &mut ExtentWriter, parts: &[Bytes]) -> Result<(), ExtentFailed> {
+    for part in parts {
+        writer.write(&mut part.clone()).await?;
     }
-    let extent = writer.finish().await.map_err(CopyFailed::Target)?;
-    if (extent.length, extent.crc64) != (source.length, source.crc64) {
-        return Err(CopyFailed::Source(Failure::Corrupt { extent: Box::new(source.clone()) }));
-    }
-    Ok(extent)
+    Ok(())
 }

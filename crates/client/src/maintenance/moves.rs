@@ -199,7 +199,8 @@ impl Client {
         let takes = |disk| {
             self.takes_moves(disk) && (is_home(disk) || !health.lacks_space(disk, slot_bytes))
         };
-        let place = ashlar_placement::elsewhere(&map, step.group, step.slot, &takes);
+        let place = ashlar_placement::Planner::new(&map, &self.devices())
+            .elsewhere(step.group, step.slot, &takes);
         place.ok_or_else(|| {
             "no writable disk has enough free space and meets the placement rules".to_owned()
         })

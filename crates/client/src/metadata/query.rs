@@ -109,6 +109,7 @@ fn set_bucket_epoch(query: &mut RangeQuery, epoch: Epoch) {
         | RangeQuery::AreCollectable { .. }
         | RangeQuery::Missing { .. }
         | RangeQuery::Usage { .. }
+        | RangeQuery::SavedBytes(_)
         | RangeQuery::Share { .. }
         | RangeQuery::SplitState
         | RangeQuery::Middle

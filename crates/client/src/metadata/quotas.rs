@@ -245,6 +245,19 @@ impl Client {
         Ok(total)
     }
 
+    /// The bytes that compression saves in a bucket, before erasure coding. Each range is read at a different moment.
+    pub async fn saved_bytes(&self, bucket: BucketId) -> Result<u64, Failure> {
+        if !self.0.uses_versions(ashlar_types::STORAGE_POLICY_VERSIONS).await? {
+            return Ok(0);
+        }
+        let query = RangeQuery::SavedBytes(bucket);
+        let all = self.0.query_bucket(bucket, &query, |answer, _| match answer {
+            RangeAnswer::SavedBytes(bytes) => Ok(bytes),
+            _ => Err(Failure::other_answer("the bytes saved by compression")),
+        });
+        Ok(all.await?.into_iter().fold(0, u64::saturating_add))
+    }
+
     /// The quota of a bucket.
     pub async fn quota(&self, bucket: BucketId) -> Result<BucketQuota, Failure> {
         self.0.quota(bucket).await

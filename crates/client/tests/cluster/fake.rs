@@ -771,7 +771,9 @@ impl Metadata for FakeNode {
                         }
                     }
                 }
-                RootQuery::ReplicasUnless(_) | RootQuery::Topology(_) => {
+                RootQuery::ReplicasUnless(_)
+                | RootQuery::Topology(_)
+                | RootQuery::TopologyAndPolicy(_) => {
                     return Err(Status::invalid_argument("earlier releases do not know it"));
                 }
                 RootQuery::VotersFollowProfile => RootAnswer::VotersFollowProfile(false),

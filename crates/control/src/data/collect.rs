@@ -262,7 +262,9 @@ impl Collector {
             range.check()?;
             let page = self.client.garbage(range.start(), after, PAGE_EXTENTS).await?;
             after = page.extents.last().map(|(extent, _)| extent.id);
-            page.extents.iter().for_each(|(extent, _)| self.job.add_left(extent.length, None));
+            page.extents
+                .iter()
+                .for_each(|(extent, _)| self.job.add_left(extent.stored_length(), None));
             if !page.more {
                 return Ok(());
             }
@@ -366,7 +368,7 @@ impl Collector {
             let gone = self.of_same_groups(map, &freed, gone).await?;
             all &= gone.len() == freed.len() && held.is_empty();
             let left = page.extents.iter().filter(|(extent, _)| !gone.contains(&extent.id));
-            left.for_each(|(extent, _)| self.job.add_left(extent.length, None));
+            left.for_each(|(extent, _)| self.job.add_left(extent.stored_length(), None));
             if gone.len() < freed.len() {
                 self.job.held_up =
                     Some("a disk is unreachable, or its shards are being moved".to_owned());

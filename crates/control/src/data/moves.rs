@@ -354,10 +354,17 @@ impl Mover {
     }
 
     /// The scheduled removals. They matter only while a group has more slots than there are healthy
-    /// disks.
+    /// disks in its class.
     async fn removals(&self, map: &ClusterMap) -> Vec<Removal> {
-        let healthy = map.disks.values().filter(|disk| disk.state == DiskState::Healthy).count();
-        if map.groups.values().all(|group| group.homes.len() <= healthy) {
+        let (devices, mut by_class) = (self.client.devices(), BTreeMap::new());
+        let fits = |group: &PlacementGroup| {
+            let healthy = by_class.entry(group.id.device()).or_insert_with_key(|&class| {
+                let disks = map.disks.values().filter(|disk| disk.state == DiskState::Healthy);
+                disks.filter(|disk| devices.is_in(disk.id, class)).count()
+            });
+            group.homes.len() <= *healthy
+        };
+        if map.groups.values().all(fits) {
             return Vec::new();
         }
         self.client.scheduled_removals().await.unwrap_or_default()

@@ -1,5 +1,5 @@
-//! Stores old content as new content would be stored: re-encodes extents that have another profile, and moves inline
-//! content above the cluster's limit to the data disks.
+//! Stores old content as new content would be stored: re-encodes extents that have another profile, device class or
+//! encoding, and moves inline content above the cluster's limit to the data disks.
 //!
 //! A range's leader scans only the buckets whose summary is missing or shows work. A first pass counts the work and narrows
 //! the summary; a second one writes the copies. The range accepts a copy only if the original is unchanged.
@@ -14,19 +14,24 @@ use crate::worker::work::Work;
 use anyhow::{Result, bail};
 use ashlar_client::{Client, Failure};
 use ashlar_host::{Host, Meter, Monotonic};
+use ashlar_types::devices::DeviceClass;
+use ashlar_types::layout::Layout;
+use ashlar_types::storage_policy::StoragePolicy;
 use ashlar_types::summary::{ScanStep, StorageSummary, StoredItem, SummaryAnswer, SummaryQuery};
 use ashlar_types::{
     BucketId, Cause, INLINE_BYTES_MAX, InventoryPosition, Job, Profile, RangeId, WorkKind,
 };
+use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
 use outdated::{Outdated, shows_work};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Gateways learn of a new profile within this time. What they write with the old one later needs another scan.
 const HEARD_WITHIN: Duration = Duration::from_secs(3);
-/// This many consecutive failures end a round, because the target disks are probably unavailable.
+/// After this many consecutive failures, a round skips the target device class, whose disks are probably full or unavailable.
 const FAILURES_MAX: u32 = 3;
 /// Extents that one node re-encodes concurrently. The move rate of each target disk limits them too.
 const RECODES_AT_ONCE: usize = 4;
@@ -51,8 +56,8 @@ pub(crate) struct Recoder {
     rests: Mutex<BTreeMap<RangeId, Rest>>,
     /// The ranges with unfinished work.
     jobs: BTreeMap<RangeId, Job>,
-    /// Consecutive failures in this round.
-    failures: u32,
+    /// Consecutive failures in this round, by target. It has no zeros.
+    failures: BTreeMap<Option<DeviceClass>, u32>,
     meter: Meter,
 }
 
@@ -60,6 +65,9 @@ pub(crate) struct Recoder {
 #[derive(Default, PartialEq, Eq)]
 struct Inputs {
     profiles: BTreeMap<BucketId, Profile>,
+    policy: Arc<StoragePolicy>,
+    /// The classes to which spilled data cannot return yet.
+    nearly_full: Vec<DeviceClass>,
     /// For the shortest and the longest extents.
     defaults: [Option<Profile>; 2],
     /// Whether closed groups have less parity than the default profile.
@@ -88,7 +96,8 @@ impl RangeWorker for Recoder {
     }
 
     async fn begin(&mut self, _: &Leading) {
-        if self.client.profiles_change(&self.inputs.profiles, self.every / CHECKS_PER_CYCLE).await {
+        let seen = (&self.inputs.profiles, &self.inputs.policy);
+        if self.client.layouts_change(seen, self.every / CHECKS_PER_CYCLE).await {
             self.host.clock.sleep(HEARD_WITHIN).await;
         }
     }
@@ -98,7 +107,21 @@ impl RangeWorker for Recoder {
         let gains_parity = map.wide.is_some_and(|wide| {
             map.groups.values().any(|group| !group.open && group.profile.parity < wide.parity)
         });
+        let policy = self.client.storage_policy();
+        let spills = |class: &DeviceClass| {
+            let mut rules = policy.rules.values();
+            rules.any(|rule| rule.device == *class && rule.spill_to.is_some())
+                && self.client.is_nearly_full(*class)
+        };
+        // The classes of the disks do not matter.
+        if (&policy.rules, &policy.compression)
+            == (&self.inputs.policy.rules, &self.inputs.policy.compression)
+        {
+            self.inputs.policy = policy.clone();
+        }
         let inputs = Inputs {
+            nearly_full: DeviceClass::ALL.iter().copied().filter(spills).collect(),
+            policy,
             profiles: map.profiles.clone(),
             defaults: [1, u64::MAX].map(|length| self.client.wanted_profile(BucketId(0), length)),
             gains_parity,
@@ -108,7 +131,7 @@ impl RangeWorker for Recoder {
         if inputs == self.inputs {
             return false;
         }
-        if inputs.profiles != self.inputs.profiles {
+        if inputs.profiles != self.inputs.profiles || inputs.policy != self.inputs.policy {
             self.urgent_until = self.host.clock.now() + self.every;
         }
         self.inputs = inputs;
@@ -156,7 +179,7 @@ impl RangeWorker for Recoder {
 
     async fn run(&mut self, range: LedRange<'_>, buckets: Self::Task) -> Result<()> {
         let result = self.recode_buckets(range, buckets).await;
-        let has_failed = result.is_err() || self.failures > 0;
+        let has_failed = result.is_err() || !self.failures.is_empty();
         self.rest(range, has_failed);
         if !has_failed {
             self.rests.get_mut().entry(range.descriptor.id).or_default().retries = 0;
@@ -167,7 +190,7 @@ impl RangeWorker for Recoder {
     }
 
     fn finish(&mut self, outcome: Result<()>) -> Result<Next> {
-        (self.failures, self.meter) = (0, Meter::default());
+        (self.failures, self.meter) = Default::default();
         self.jobs.retain(|_, job| job.left > 0);
         self.show();
         let waiting: u64 = self.jobs.values().map(|job| job.left).sum();
@@ -178,8 +201,8 @@ impl RangeWorker for Recoder {
 
 impl Recoder {
     pub(crate) fn new(host: Host, client: Client, work: Work, every: Duration) -> Self {
-        let (inputs, urgent_until, rests, jobs, meter) = Default::default();
-        Self { host, client, every, work, inputs, urgent_until, rests, jobs, failures: 0, meter }
+        let (inputs, urgent_until, rests, jobs, failures, meter) = Default::default();
+        Self { host, client, every, work, inputs, urgent_until, rests, jobs, failures, meter }
     }
 
     /// The buckets that may have work, and whether an earlier scan has seen some of it.
@@ -277,22 +300,30 @@ impl Recoder {
         let (mut waiting, mut running) = (outdated.into_iter(), FuturesUnordered::new());
         loop {
             if self.may_continue(range) {
-                let started = waiting.by_ref().take(at_once - running.len());
-                running.extend(started.map(|one| recode(&client, range, one, has_space)));
+                // The settings may have changed since the page was read.
+                let wanted = waiting.by_ref().map(|one| (one.new_layout(&client), one));
+                let possible = wanted.filter(|(layout, _)| {
+                    layout.is_none_or(|layout| !self.is_skipped(layout.table.device))
+                });
+                running.extend(possible.take(at_once - running.len()).map(|(layout, one)| {
+                    let device = layout.and_then(|layout| layout.table.device);
+                    recode(&client, range, one, layout, has_space).map(move |end| (device, end))
+                }));
             }
-            let Some(result) = running.next().await else { return };
+            let Some((device, result)) = running.next().await else { return };
             let job = self.jobs.entry(range.descriptor.id).or_insert_with(no_work);
             match result {
                 Ok(bytes) => {
                     job.note_done(bytes);
                     self.meter.add(self.host.clock.now(), bytes);
-                    self.failures = 0;
+                    self.failures.remove(&device);
                 }
                 Err(error) => {
                     metrics::counter!("ashlar_recode_failed_total").increment(1);
                     tracing::debug!(range = %range.descriptor.id, %error, "cannot re-encode content");
-                    self.failures +=
-                        u32::from(!error.downcast_ref::<Failure>().is_some_and(is_extent_specific));
+                    if !error.downcast_ref::<Failure>().is_some_and(is_extent_specific) {
+                        *self.failures.entry(device).or_default() += 1;
+                    }
                     job.held_up = Some(format!("the last attempt failed: {error}"));
                 }
             }
@@ -300,10 +331,13 @@ impl Recoder {
         }
     }
 
+    fn is_skipped(&self, device: Option<DeviceClass>) -> bool {
+        self.failures.get(&device).is_some_and(|&failures| failures >= FAILURES_MAX)
+    }
+
     fn may_continue(&self, range: LedRange<'_>) -> bool {
-        self.failures < FAILURES_MAX
-            && !self.work.is_paused(WorkKind::Recode, None)
-            && range.check().is_ok()
+        let has_target = !self.is_skipped(None) || !self.inputs.policy.rules.is_empty();
+        has_target && !self.work.is_paused(WorkKind::Recode, None) && range.check().is_ok()
     }
 
     fn show(&mut self) {
@@ -341,24 +375,29 @@ async fn recode(
     client: &Client,
     range: LedRange<'_>,
     outdated: Outdated,
+    layout: Option<Layout>,
     has_space: bool,
 ) -> Result<u64> {
     let bytes = outdated.length;
-    // The settings may have changed since the page was read.
-    let Some(profile) = outdated.new_profile(client) else { return Ok(bytes) };
+    let Some(layout) = layout else { return Ok(bytes) };
+    let spilled_from = outdated.wanted_device(client).filter(|&it| Some(it) != layout.table.device);
     let Outdated { owner, extent, .. } = outdated;
     if let Some(extent) = extent {
         let id = extent.id;
-        if client.recode(owner, extent, profile).await? {
+        if client.convert(owner, extent, layout).await? {
             metrics::counter!("ashlar_recode_extents_total").increment(1);
             metrics::counter!("ashlar_recode_bytes_total").increment(bytes);
-            tracing::info!(extent = %id, %profile, "re-encoded an extent with the current profile");
+            if let Some(class) = spilled_from {
+                metrics::counter!("ashlar_spilled_bytes_total", "device" => class.name())
+                    .increment(bytes);
+            }
+            tracing::info!(extent = %id, profile = %layout.table, "re-encoded an extent with the current profile");
         }
     } else if !has_space {
         bail!("a metadata disk is too full to move inline content: add space or delete objects");
     } else if let SummaryAnswer::Inline(Some(inline)) =
         range.summary(SummaryQuery::Inline(owner.clone())).await?
-        && client.move_inline(owner, inline, profile).await?
+        && client.move_inline(owner, inline, layout.table).await?
     {
         metrics::counter!("ashlar_inline_moved_bytes_total").increment(bytes);
     }

@@ -72,7 +72,7 @@ impl RangeWorker for Repairer {
             after = entries.last().map(|entry| entry.extent.id);
             let new = entries.iter().filter(|entry| is_new(&mut met, place(&entry.extent)));
             for MissingExtent { extent, .. } in new {
-                job.add_left(extent.length, margin(extent));
+                job.add_left(extent.stored_length(), margin(extent));
                 margins.insert(margin(extent));
             }
             if !more {
@@ -162,7 +162,7 @@ impl Repairer {
 
     /// Returns the extent's id, its length and the outcome.
     async fn repair(&self, range: LedRange<'_>, missing: MissingExtent) -> (ExtentId, u64, Repair) {
-        let (id, length) = (missing.extent.id, missing.extent.length);
+        let (id, length) = (missing.extent.id, missing.extent.stored_length());
         (id, length, self.try_to_repair(range, missing).await)
     }
 

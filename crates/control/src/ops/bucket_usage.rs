@@ -68,7 +68,11 @@ pub async fn buckets(client: &Client) -> Result<BucketsReport, Failure> {
 /// Counts these buckets.
 pub async fn count(client: &Client, buckets: Vec<Bucket>) -> Result<BucketsReport, Failure> {
     let own = client.map_now().await?.profiles;
-    let profile = |bucket: &Bucket| Some((bucket.name.clone(), *own.get(&bucket.row.bucket)?));
+    let policy = client.storage_policy();
+    let profile = |Bucket { name, row, .. }: &Bucket| {
+        let of_rule = policy.rules.get(&row.bucket).map(|rule| &rule.profile);
+        Some((name.clone(), *of_rule.or_else(|| own.get(&row.bucket))?))
+    };
     let profiles = buckets.iter().filter_map(profile).collect();
     // A bucket that is being deleted may disappear before it is counted.
     let open = buckets.into_iter().filter(Bucket::is_open);

@@ -119,7 +119,8 @@ impl Observed {
 /// Forecasts the drain of one disk from a map and the replies of its nodes.
 pub fn foresee_drain(map: &ClusterMap, answers: Vec<PingReply>, disk: DiskId) -> DisksChange {
     let change = ChangeDisks { disks: vec![disk], step: DiskStep::Drain, dry_run: true };
-    validate(map, &Observed { answers, ..Observed::default() }, &change)
+    let devices = Devices::for_replacement(map, disk);
+    validate(map, &Observed { answers, devices, ..Observed::default() }, &change)
 }
 
 /// Validates a change and forecasts its effect, without applying it.
@@ -328,8 +329,14 @@ fn forecast(
     verdict.bytes = disks.iter().map(|&disk| statuses.shard_bytes(disk)).sum();
     let is_used = |disk: &&Disk| disk.state == DiskState::Healthy && !together.contains(&disk.id);
     let staying: Vec<&Disk> = map.disks.values().filter(is_used).collect();
+    let mut groups = map.groups.values().filter(|it| together.iter().any(|&disk| it.names(disk)));
     let advice = match staying.iter().filter(|disk| !statuses.is_online(disk.id)).count() {
-        0 => "add disks first".to_owned(),
+        0 => match groups.find_map(|group| group.id.device()) {
+            Some(class) => format!(
+                "add {class} disks first, or remove the rules for that class and wait until its data has moved"
+            ),
+            None => "add disks first".to_owned(),
+        },
         1 => "bring the unavailable disk back, or add disks first".to_owned(),
         count => format!("bring the {count} unavailable disks back, or add disks first"),
     };

@@ -87,15 +87,23 @@ impl<C: Cluster> Store<C> {
 
 #[async_trait]
 impl<C: Cluster> Stage for Store<C> {
-    async fn stage(
+    async fn stage(&self, bucket: &Bucket, body: Upload, objects: u64) -> Result<Staged, Failure> {
+        self.stage_in_class(bucket, None, body, objects).await
+    }
+}
+
+impl<C: Cluster> Store<C> {
+    pub(super) async fn stage_in_class(
         &self,
         bucket: &Bucket,
+        class: Option<ashlar_types::BucketId>,
         mut body: Upload,
         objects: u64,
     ) -> Result<Staged, Failure> {
         let reserved = self.reserve(bucket, [body.length(), objects]).await?;
         let mut lane = self.md5.body(body.length()).await;
-        let (writer, memory) = Transfer::run(self, bucket.row.bucket, &mut body, &mut lane).await?;
+        let (writer, memory) =
+            Transfer::run(self, (bucket.row.bucket, class), &mut body, &mut lane).await?;
         let (etag, mut checksums) = super::write::verdict(body, lane).await?;
         let (content, ticket) = writer.finish().await.map_err(translate)?;
         let cluster = Arc::clone(&self.cluster);

@@ -5,7 +5,6 @@ use super::{Store, unexpected};
 use crate::cluster::Cluster;
 use crate::failure::translate;
 use crate::fairness::ticket;
-use crate::migration::Stage as _;
 use crate::replication::Linker;
 use ashlar_s3::storage::{ReplicaData, ReplicaRequest};
 use ashlar_s3::{Failure, S3Error};
@@ -46,7 +45,9 @@ impl<C: Cluster> Store<C> {
         if let ReplicaChange::Version(version, content) = &mut change {
             let location = match data {
                 Some(ReplicaData::Body(body)) => {
-                    let stored = self.stage(&bucket, *body, 1).await;
+                    let class =
+                        ashlar_types::BucketId::of_class(version.attributes.storage_class());
+                    let stored = Box::pin(self.stage_in_class(&bucket, class, *body, 1)).await;
                     // The other replicas of the request may be waiting for a turn.
                     ticket::end_turn();
                     Some(Location::Plain(staged.insert(stored?).content.clone()))

@@ -13,8 +13,8 @@ use crate::upload::Transfer;
 use ashlar_s3::storage::{PartsRequest, PutPartRequest, PutRequest, Storage as _};
 use ashlar_s3::{Failure, Found, Parts, Place, Upload, Written};
 use ashlar_types::{
-    Applied, Bucket, Checksum, Content, Etag, KeyPoint, ObjectRecord, PartRecord, Put, PutPart,
-    RangeOp, RequestToken, UploadId, WriteCondition, WriteResult, bug,
+    Applied, Bucket, BucketId, Checksum, Content, Etag, KeyPoint, ObjectRecord, PartRecord, Put,
+    PutPart, RangeOp, RequestToken, UploadId, WriteCondition, WriteResult, bug,
 };
 
 /// By what a write shows that was done before, and whose answer was lost.
@@ -49,8 +49,9 @@ impl<C: Cluster> Store<C> {
             condition = WriteCondition::Always;
         }
         let object = self.object_id();
-        let trace = token.map(Trace::Object);
-        let write = self.write(place, trace, body, |bucket, at, stored| {
+        let (trace, class) =
+            (token.map(Trace::Object), BucketId::of_class(attributes.storage_class()));
+        let write = self.write(place, class, trace, body, |bucket, at, stored| {
             let op = Put {
                 at,
                 bucket_epoch: bucket.row.epoch,
@@ -73,10 +74,10 @@ impl<C: Cluster> Store<C> {
         request: PutPartRequest<'_>,
         body: Upload,
     ) -> Result<Written, Failure> {
-        let PutPartRequest { place, upload, number, .. } = request;
+        let PutPartRequest { place, upload, number, class, .. } = request;
         let object = self.object_id();
         let trace = Some(Trace::Part(upload, number));
-        let write = self.write(place, trace, body, |bucket, at, stored| {
+        let write = self.write(place, class, trace, body, |bucket, at, stored| {
             RangeOp::PutPart(Box::new(PutPart {
                 at,
                 bucket_epoch: bucket.row.epoch,
@@ -96,6 +97,7 @@ impl<C: Cluster> Store<C> {
     async fn write(
         &self,
         place: &Place,
+        class: Option<BucketId>,
         trace: Option<Trace>,
         mut body: Upload,
         op: impl Fn(&Bucket, KeyPoint, &Stored) -> RangeOp,
@@ -110,7 +112,7 @@ impl<C: Cluster> Store<C> {
             }
             (reserved, _) => reserved?,
         };
-        let sent = Transfer::run(self, bucket.row.bucket, &mut body, &mut lane).await;
+        let sent = Transfer::run(self, (bucket.row.bucket, class), &mut body, &mut lane).await;
         let (writer, _memory) = match (sent, trace) {
             (Err(Failure::NoSpace), Some(trace)) => {
                 return self.recall(place, trace, body, lane, Failure::NoSpace).await;

@@ -94,6 +94,7 @@ impl Load {
             | RangeQuery::AreCollectable { .. }
             | RangeQuery::Missing { .. }
             | RangeQuery::Usage { .. }
+            | RangeQuery::SavedBytes(_)
             | RangeQuery::Share { .. }
             | RangeQuery::Inventory { .. }
             | RangeQuery::SplitState

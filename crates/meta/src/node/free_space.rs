@@ -268,6 +268,7 @@ pub(crate) fn adds_rows(op: &RangeOp) -> bool {
         | RangeOp::Repaired { .. }
         | RangeOp::Recode(_)
         | RangeOp::MoveInline(..)
+        | RangeOp::MarkIncompressible(_)
         | RangeOp::Summary(_)
         | RangeOp::RaiseApplyVersion { .. }
         | RangeOp::ReportHash

@@ -288,6 +288,7 @@ fn is_long(query: &RangeQuery) -> bool {
         | RangeQuery::ObjectSpan { .. }
         | RangeQuery::Version { .. }
         | RangeQuery::Usage { .. }
+        | RangeQuery::SavedBytes(_)
         | RangeQuery::Share { .. } => false,
         RangeQuery::List(_)
         | RangeQuery::ListWith(_)

@@ -682,6 +682,9 @@ fn with_known(query: RootQuery, known: Option<&[u8]>) -> RootQuery {
     let state = known.map(|known| known.try_into().ok().map(u128::from_be_bytes));
     match (query, state) {
         (RootQuery::Replicas, Some(state)) => RootQuery::ReplicasUnless(state),
+        (RootQuery::Map { newer_than: Some(ashlar_types::topology::WITH_POLICY) }, Some(state)) => {
+            RootQuery::TopologyAndPolicy(state)
+        }
         (RootQuery::Map { .. }, Some(state)) => RootQuery::Topology(state),
         (query, _) => query,
     }

@@ -2,7 +2,8 @@
 
 use crate::clusters::{add_disk, apply, cluster, planned};
 use ashlar_placement::{Devices, MoveLimits, Planner, Reach, Settings, outlook, schedule};
-use ashlar_types::{ClusterMap, DiskId, DiskState, PlacementDiff, Slot};
+use ashlar_types::devices::{DeviceClass, Table};
+use ashlar_types::{ClusterMap, DiskId, DiskState, PlacementDiff, Profile, Slot};
 
 #[derive(Default)]
 struct Observed {
@@ -120,4 +121,38 @@ fn a_rebuild_names_the_failed_move_target_that_blocks_it() {
     let jobs = outlook(&map, MoveLimits::default(), &observed).jobs;
     let mut reasons = jobs.iter().filter_map(|job| job.held_up.as_ref());
     assert!(reasons.any(|why| why.contains(&target.to_string())), "{jobs:?}");
+}
+
+#[test]
+fn slots_stay_in_their_class_when_disks_fail_or_change_their_class() {
+    let mut map = planned(cluster(&[vec![vec![1, 8]; 5]]));
+    let class =
+        |size| if size == crate::clusters::TB { DeviceClass::Ssd } else { DeviceClass::Hdd };
+    let mut classes: std::collections::BTreeMap<_, _> =
+        map.disks.values().map(|disk| (disk.id, class(disk.capacity_bytes))).collect();
+    let mut observed = Observed {
+        devices: Devices::default().with_classes(classes.clone()),
+        ..Observed::default()
+    };
+    let table = Table::new(Profile::RS_2_1, Some(DeviceClass::Ssd));
+    let added = Planner::new(&map, &observed.devices).groups_for(&[table], &Settings::default());
+    let diff = PlacementDiff { base: map.epoch, added, ..PlacementDiff::default() };
+    apply(&mut map, &diff);
+    let homes = |map: &ClusterMap| {
+        let homes = map.groups_in(table).flat_map(|group| group.homes.clone());
+        Vec::from_iter(std::collections::BTreeSet::from_iter(homes))
+    };
+    let ssds =
+        Vec::from_iter(map.disks.keys().copied().filter(|disk| classes[disk] == DeviceClass::Ssd));
+    assert_eq!(homes(&map), ssds);
+
+    map.disks.get_mut(&ssds[0]).unwrap().state = DiskState::Dead;
+    classes.insert(ssds[1], DeviceClass::Hdd);
+    observed.devices = Devices::default().with_classes(classes);
+    finish_moves(&mut map, &observed);
+    assert_eq!(homes(&map), ssds[2..]);
+
+    map.disks.get_mut(&ssds[2]).unwrap().state = DiskState::Dead;
+    finish_moves(&mut map, &observed);
+    assert_eq!(homes(&map), ssds[2..], "a rebuild waits for a disk of its class");
 }

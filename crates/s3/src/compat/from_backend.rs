@@ -240,7 +240,7 @@ impl Storage for FromBackend {
         request: PutPartRequest<'_>,
         body: Upload,
     ) -> Result<Written, Failure> {
-        let PutPartRequest { place, upload, number } = request;
+        let PutPartRequest { place, upload, number, .. } = request;
         self.backend.put_part(place, upload, number, body).await
     }
 

@@ -170,7 +170,7 @@ impl Handler<'_> {
         let (source, target) = (Source::of(&self.request)?, self.place()?);
         let upload = self.upload_id()?;
         let number = part_number(self.request.number("partNumber")?.unwrap_or_default())?;
-        let (open, keys) = self.open_upload().await?;
+        let (open, keys, attributes) = self.open_upload().await?;
         let span = match self.request.header("x-amz-copy-source-range")? {
             None => Span::All,
             Some(text) => match parse_range(text) {
@@ -189,7 +189,8 @@ impl Handler<'_> {
             Upload::copied(found.content, found.to - found.from).held().verified(&self.request)?;
         let shown = self.checksum_part(&mut body, &open.record)?;
         self.encrypt(&mut body, keys.as_ref(), Some((upload, number)));
-        let write = self.storage.put_part(PutPartRequest::new(&target, upload, number), body);
+        let request = PutPartRequest::new(&target, upload, number).in_class_of(&attributes);
+        let write = self.storage.put_part(request, body);
         let mut written = done(self.keeping_alive(from, write).await)?;
         reveal(keys.as_ref(), &mut written.checksums);
         written.checksums.retain(|sum| Some(sum.algorithm) == shown);

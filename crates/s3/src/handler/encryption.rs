@@ -110,7 +110,11 @@ impl Handler<'_> {
     ) {
         let Some(keys) = keys else { return };
         let number = part.map_or(0, |(_, number)| number);
-        let encryptor = Encryptor::new(&keys.data, self.new_salt(), number, body.length());
+        let mut encryptor = Encryptor::new(&keys.data, self.new_salt(), number, body.length());
+        // Replication sends these frames as they are, also to earlier releases.
+        if TARGET.is_present(&self.request) {
+            encryptor.forbid_compression();
+        }
         body.encrypt(encryptor, self.concealer(keys, part));
     }
 
@@ -149,8 +153,8 @@ impl Handler<'_> {
         Ok(keys::decrypt(found, self.stored_keys(attributes, &SOURCE, true).await?))
     }
 
-    /// The open upload in the URL, and the keys for a new part.
-    pub(crate) async fn open_upload(&self) -> S3Result<(Parts, Option<ObjectKeys>)> {
+    /// The open upload in the URL, the keys for a new part, and the upload's attributes.
+    pub(crate) async fn open_upload(&self) -> S3Result<(Parts, Option<ObjectKeys>, Attributes)> {
         let (open, attributes) = done(
             self.storage.parts(PartsRequest::new(&self.place()?, self.upload_id()?, 0, 1)).await,
         )?;
@@ -161,7 +165,7 @@ impl Handler<'_> {
         if let Some(encryption) = attributes.encryption() {
             self.permitted_key(GENERATE, &encryption.scheme, false)?;
         }
-        Ok((open, self.target_keys(&attributes, true).await?))
+        Ok((open, self.target_keys(&attributes, true).await?, attributes))
     }
 
     /// Decrypts the checksums of an upload. As in S3, this needs the SSE-C key only if the upload has a

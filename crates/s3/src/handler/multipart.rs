@@ -93,11 +93,11 @@ impl Handler<'_> {
         let number = part_number(self.request.number("partNumber")?.unwrap_or_default())?;
         check_size(body.length())?;
         // before the body is sent: is the upload there, and which checksum do its parts carry?
-        let (open, keys) = self.open_upload().await?;
+        let (open, keys, attributes) = self.open_upload().await?;
         let shown = self.checksum_part(&mut body, &open.record)?;
         self.encrypt(&mut body, keys.as_ref(), Some((upload, number)));
-        let mut written =
-            done(self.storage.put_part(PutPartRequest::new(&place, upload, number), body).await)?;
+        let request = PutPartRequest::new(&place, upload, number).in_class_of(&attributes);
+        let mut written = done(self.storage.put_part(request, body).await)?;
         reveal(keys.as_ref(), &mut written.checksums);
         let mut answer = empty(StatusCode::OK);
         set(&mut answer, "etag", format!("\"{}\"", written.etag));

@@ -131,13 +131,17 @@ impl Delivery<'_, '_> {
             }
             Action::Begin(version) => Box::pin(self.begin(version)).await,
             Action::Part(upload, number, checksum) => {
-                let keys = handler.staged_keys(&self.staged(upload).await?).await?;
+                let attributes = self.staged(upload).await?;
+                let keys = handler.staged_keys(&attributes).await?;
                 handler.encrypt(&mut body, keys.as_ref(), Some((upload, number)));
                 body.declare(checksum);
                 done(
                     handler
                         .storage
-                        .put_part(PutPartRequest::new(place, upload, number), body)
+                        .put_part(
+                            PutPartRequest::new(place, upload, number).in_class_of(&attributes),
+                            body,
+                        )
                         .await,
                 )?;
                 Ok(Reply::Done)

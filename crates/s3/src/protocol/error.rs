@@ -49,7 +49,7 @@ codes! {
     EntityTooLarge = 400, "the object is larger than the allowed maximum";
     EntityTooSmall = 400, "a part other than the last is smaller than 5 MiB";
     IncompleteBody = 400, "the request body is shorter than its declared length";
-    InsufficientStorage = 507, "the cluster is out of disk space; add disks, or delete objects in buckets without a history; `ashlar status` shows whether histories hold the space";
+    InsufficientStorage = 507, "the cluster, or the device class for this object, is out of disk space; add disks, or delete objects in buckets without a history; `ashlar status` shows whether histories hold the space";
     InternalError = 500, "internal error; search the server log for the request id";
     InvalidAccessKeyId = 403, "the access key does not exist";
     InvalidArgument = 400, "an argument is not valid";

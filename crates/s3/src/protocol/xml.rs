@@ -40,6 +40,10 @@ impl Element {
         self.child(name).map(|child| child.content.as_str())
     }
 
+    pub(crate) fn set_text(&mut self, text: &str) {
+        text.clone_into(&mut self.content);
+    }
+
     /// Whether the element has neither text nor children.
     pub(crate) fn is_empty(&self) -> bool {
         self.children.is_empty() && self.content.trim().is_empty()

@@ -321,12 +321,19 @@ pub struct PutPartRequest<'a> {
     pub upload: UploadId,
     /// The part number.
     pub number: u16,
+    /// The storage class of the upload, if it is known and not `STANDARD`.
+    pub class: Option<BucketId>,
 }
 
 impl<'a> PutPartRequest<'a> {
     /// Creates the request.
     pub fn new(place: &'a Place, upload: UploadId, number: u16) -> Self {
-        Self { place, upload, number }
+        Self { place, upload, number, class: None }
+    }
+
+    /// Takes the storage class from the attributes of the upload.
+    pub(crate) fn in_class_of(self, attributes: &Attributes) -> Self {
+        Self { class: BucketId::of_class(attributes.storage_class()), ..self }
     }
 }
 

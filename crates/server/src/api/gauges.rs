@@ -3,6 +3,7 @@
 use crate::api::services::Services;
 use crate::api::status::{Purpose, Report, gather_for};
 use ashlar_admin::{publish_cluster_gauges, withdraw_cluster_gauges};
+use ashlar_api::devices::DeviceClassStatus;
 use ashlar_api::status::{Capacity, Health, Status};
 use ashlar_api::targets::TargetInfo;
 use ashlar_control::ops::bucket_usage::BucketUsage;
@@ -11,7 +12,7 @@ use ashlar_flow::site::Summary;
 use ashlar_host::Monotonic;
 use metrics::gauge;
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ const GROWTH_WINDOW_MIN: Duration = Duration::from_secs(600);
 pub(crate) struct ClusterGauges(pub(crate) Arc<Services>);
 
 impl Worker for ClusterGauges {
-    type State = Growth;
+    /// For the cluster, under an empty name, and for each device class.
+    type State = BTreeMap<String, Growth>;
     const NAME: &'static str = "cluster gauges";
     const SCOPE: Scope = Scope::RootLeader;
 
@@ -33,14 +35,23 @@ impl Worker for ClusterGauges {
         Schedule::every(LEADER_CHECK_INTERVAL)
     }
 
-    async fn step(&mut self, growth: &mut Growth, step: Step) -> anyhow::Result<Next> {
+    async fn step(&mut self, growth: &mut Self::State, step: Step) -> anyhow::Result<Next> {
         let Services { node, config, host, readiness, .. } = &*self.0;
-        if growth.0.is_empty() && !readiness.is_ready() && step.now - step.since < REFRESH_INTERVAL
-        {
+        if growth.is_empty() && !readiness.is_ready() && step.now - step.since < REFRESH_INTERVAL {
             return Ok(Next::Regular);
         }
-        let Report { status, usage, targets, .. } =
+        let Report { status, device_classes, usage, targets, .. } =
             Box::pin(gather_for(&self.0, Purpose::Gauges)).await;
+        let mut until_full = |name: &str, capacity| {
+            growth.entry(name.to_owned()).or_default().seconds_until_full(step.now, capacity)
+        };
+        let all_until_full = until_full("", &status.capacity);
+        let classes = device_classes.iter().map(|it| (it, until_full(&it.device, &it.capacity)));
+        let classes = Vec::from_iter(classes);
+        let finite = classes.iter().filter_map(|(class, seconds)| {
+            Some((class.device.clone(), Duration::try_from_secs_f64(*seconds).ok()?.as_secs()))
+        });
+        *self.0.forecast.lock() = finite.collect();
         publish_cluster_gauges(*node, || {
             record_health(&status);
             record_space(&status);
@@ -49,13 +60,14 @@ impl Worker for ClusterGauges {
             if let Some(site) = self.0.sites.summary() {
                 record_site(&site, host.clock.wall_ms());
             }
-            gauge!("ashlar_cluster_until_full_seconds")
-                .set(growth.seconds_until_full(step.now, &status.capacity));
+            gauge!("ashlar_cluster_until_full_seconds").set(all_until_full);
+            classes.iter().for_each(|(class, seconds)| record_class(class, *seconds));
         });
         Ok(Next::After(REFRESH_INTERVAL.max((host.clock.now() - step.now) * REST_FACTOR)))
     }
 
-    fn step_down(&mut self, _: Growth) -> Next {
+    fn step_down(&mut self, _: Self::State) -> Next {
+        self.0.forecast.lock().clear();
         withdraw_cluster_gauges(self.0.node);
         Next::Regular
     }
@@ -110,6 +122,20 @@ fn record_space(Status { capacity, stored, disks, .. }: &Status) {
         let labels = [("node", disk.node.clone()), ("disk", disk.disk.clone())];
         gauge!("ashlar_disk_capacity_bytes", &labels).set(float(disk.capacity_bytes));
         gauge!("ashlar_disk_free_bytes", &labels).set(float(free_bytes));
+    }
+}
+
+fn record_class(class: &DeviceClassStatus, seconds_until_full: f64) {
+    let (labels, capacity) = ([("device", class.device.clone())], &class.capacity);
+    gauge!("ashlar_device_capacity_bytes", &labels).set(float(capacity.raw_bytes));
+    gauge!("ashlar_device_free_bytes", &labels).set(float(capacity.raw_free_bytes));
+    gauge!("ashlar_device_until_full_seconds", &labels).set(seconds_until_full);
+    let Some(tolerance) = &class.tolerance else { return };
+    for (domain, failures) in
+        [("disk", tolerance.disks), ("node", tolerance.nodes), ("zone", tolerance.zones)]
+    {
+        gauge!("ashlar_device_fault_tolerance", "device" => class.device.clone(), "domain" => domain)
+            .set(float(failures));
     }
 }
 

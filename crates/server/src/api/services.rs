@@ -32,6 +32,8 @@ pub(crate) struct Services {
     pub(crate) usage: crate::usage::UsageReporter,
     pub(crate) led_usage: tokio::sync::Mutex<super::range_usage::LedUsage>,
     pub(crate) last_count: parking_lot::Mutex<super::usage_totals::LastCount>,
+    /// The seconds until each device class is full, while this node leads the root range.
+    pub(crate) forecast: parking_lot::Mutex<std::collections::BTreeMap<String, u64>>,
     pub(crate) copies: Option<Arc<Copies>>,
     /// `None` without TLS on the internal port.
     pub(crate) certificates: Option<crate::member::certificates::Certificates>,

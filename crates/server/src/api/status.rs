@@ -1,6 +1,8 @@
 //! Gathers the state of the cluster. Every source has a deadline and may be missing, because status matters most during
 //! an outage.
 
+mod devices;
+
 use crate::api::all_nodes::ask_all;
 use crate::api::key_protection;
 use crate::api::metadata_space;
@@ -16,8 +18,10 @@ use crate::api::{disk_health, history, sites, targets, usage};
 use crate::operator::operations::{CheckStop, STOP_REPORT, StopReport};
 use crate::operator::{Overview, removals, views};
 use ashlar_admin::Call;
+use ashlar_api::devices::DeviceClassStatus;
 use ashlar_api::status::{
-    self as api, Capacity, Health, NodeHealth, NodeStatus, Status, Stored, Tolerance, TrafficSample,
+    self as api, Capacity, Health, NodeHealth, NodeStatus, Status, StatusDetails, Stored,
+    Tolerance, TrafficSample,
 };
 use ashlar_api::targets::TargetInfo;
 use ashlar_api::topology::{DiskInfo, NodeInfo};
@@ -34,11 +38,15 @@ const CLUSTER_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(super) fn add(routes: &mut Routes) {
     let (review, audit) = (Arc::<PolicyReview>::default(), QuickAudit::default());
-    routes.add(&api::STATUS, move |services, _, _| {
+    routes.add(&api::STATUS_DETAILS, move |services, _, _| {
         status(services, Arc::clone(&review), audit.clone())
     });
     routes.add(&api::NODE_HEALTH, node_health);
     routes.add(&STOP_REPORT, stop_report);
+    routes.add(
+        &devices::FORECAST,
+        |services, _, _| async move { Ok(services.forecast.lock().clone()) },
+    );
     routes.add(&api::TRAFFIC, traffic);
     routes.add(&api::NODE_TRAFFIC, |services, _, _| async move { Ok(services.traffic.report()) });
 }
@@ -47,9 +55,9 @@ async fn status(
     services: Arc<Services>,
     review: Arc<PolicyReview>,
     audit: QuickAudit,
-) -> Result<Status, ApiError> {
+) -> Result<StatusDetails, ApiError> {
     Box::pin(disk_health::probe_briefly(&services)).await;
-    let Report { mut status, needs_audit, usage, full_accounts, .. } =
+    let Report { mut status, mut device_classes, needs_audit, usage, full_accounts, .. } =
         Box::pin(gather(&services)).await;
     if needs_audit {
         let audited = async {
@@ -67,18 +75,20 @@ async fn status(
             &usage.buckets,
             &full_accounts,
         );
-        let (_, notes) = tokio::join!(
+        let (_, _, notes) = tokio::join!(
+            Box::pin(devices::add_forecast(&services, &mut device_classes)),
             within(&services, CLUSTER_TIMEOUT / 2, explained),
             review.notes(&services)
         );
         status.problems.extend(notes);
     }
-    Ok(status)
+    Ok(StatusDetails::new(status, device_classes))
 }
 
 /// The status, and the buckets and targets that it sums up.
 pub(super) struct Report {
     pub(super) status: Status,
+    pub(super) device_classes: Vec<DeviceClassStatus>,
     pub(super) usage: Arc<Totals>,
     pub(super) targets: Vec<TargetInfo>,
     full_accounts: Vec<quotas::FullAccount>,
@@ -191,6 +201,8 @@ pub(super) async fn gather_for(services: &Services, purpose: Purpose) -> Report 
         status.tolerance = Some(Tolerance { disks: -1, nodes: -1, zones: -1 });
     }
     status.problems = problems::find(&status, &evidence);
+    let (policy, assessment) = (client.storage_policy(), evidence.assessment.as_ref());
+    let device_classes = devices::classes(&mut status, &overview.map, &policy, assessment);
     metadata_space::report(&mut status, &overview.map, &leaders, replicas.as_ref());
     status.health = status.problems.first().map_or(Health::Healthy, |worst| worst.severity);
     if !targets.is_complete
@@ -214,7 +226,7 @@ pub(super) async fn gather_for(services: &Services, purpose: Purpose) -> Report 
         Health::Degraded => evidence.uncounted_losses.is_some(),
         Health::Critical => false,
     };
-    Report { status, usage, targets: targets.targets, full_accounts, needs_audit }
+    Report { status, device_classes, usage, targets: targets.targets, full_accounts, needs_audit }
 }
 
 async fn stop_report(

@@ -284,7 +284,7 @@ async fn find_node(
     Ok((overview, node))
 }
 
-async fn find_disk(
+pub(super) async fn find_disk(
     services: &Services,
     call: &Call,
     name: &str,

@@ -135,6 +135,10 @@ impl Disk for CopyingDisk {
         self.inner().device(path)
     }
 
+    fn is_rotational(&self, path: &Path) -> Option<bool> {
+        self.inner().is_rotational(path)
+    }
+
     fn mount_points(&self) -> Vec<PathBuf> {
         self.inner().mount_points()
     }

@@ -91,6 +91,11 @@ impl Disk for FencedDisk {
         self.inner.device(path)
     }
 
+    fn is_rotational(&self, path: &Path) -> Option<bool> {
+        self.run.check(path).ok()?;
+        self.inner.is_rotational(path)
+    }
+
     fn mount_points(&self) -> Vec<PathBuf> {
         self.inner.mount_points()
     }

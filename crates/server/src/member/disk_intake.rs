@@ -108,7 +108,9 @@ impl DiskIntake {
             Some(disk) if Some(disk.id) == replaces => {
                 return Err(refused(DataNodeError::Twice(target.dir)));
             }
-            Some(disk) if is_member(&map, &disk) => return Ok(disk),
+            Some(disk) if is_member(&map, &disk) => {
+                return self.classified(&map, replaces, disk).await;
+            }
             Some(_) => {}
             None => data.offered(&target.existing).await.map(drop).map_err(refused)?,
         }
@@ -123,7 +125,17 @@ impl DiskIntake {
         if added.as_ref().is_err_and(|status| status.code() == Code::FailedPrecondition) {
             self.change_state(old, DiskState::Draining, DiskState::Healthy).await?;
         }
-        added
+        self.classified(&map, replaces, added?).await
+    }
+
+    async fn classified(
+        &self,
+        map: &ClusterMap,
+        replaces: Option<DiskId>,
+        disk: Disk,
+    ) -> Result<Disk, Status> {
+        let inherited = super::disk_classes::inherit(&self.client, map, replaces, disk.id).await;
+        inherited.map(|()| disk).map_err(|failure| Status::unavailable(failure.to_string()))
     }
 
     async fn change_state(

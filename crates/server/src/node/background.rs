@@ -185,6 +185,11 @@ fn start_data(runner: &mut Runner, duty: &Duties, data: &Arc<DataNode>) {
         "record mount points",
         mounts::keep_recorded(duty.host.clone(), client, data, duty.node),
     );
+    let (data, client) = handles();
+    runner.spawn(
+        "detect disk classes",
+        crate::member::disk_classes::keep_detected(duty.host.clone(), client, data),
+    );
     runner.spawn("report disks", duty.clone().tell_of_disks());
     runner.spawn_graceful("record disks", duty.clone().record_disks());
     runner.spawn_graceful("close removed disks", duty.clone().let_go_of_disks());

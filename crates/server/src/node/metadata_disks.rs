@@ -147,6 +147,12 @@ fn demand(config: &NodeConfig, map: &ClusterMap, data: &DataNode, is_redundant: 
         .wide
         .iter()
         .chain(map.profiles.values())
+        .chain(
+            map.groups
+                .values()
+                .filter(|it| it.open && it.id.device().is_some())
+                .map(|it| &it.profile),
+        )
         .chain(&configured)
         .map(|profile| usize::from(profile.parity))
         .max();

@@ -106,6 +106,7 @@ impl Parts {
             recent: Arc::default(),
             led_usage: Mutex::default(),
             last_count: parking_lot::Mutex::default(),
+            forecast: parking_lot::Mutex::default(),
             incarnation: enrolled.identity.incarnation,
             host: host.clone(),
             client: client.clone(),

@@ -119,10 +119,11 @@ pub async fn replace(member: &Member, old: DiskId, directory: &str) -> Result<Re
     }
     let overview = member.overview().await?;
     let (_, node) = found(&overview, old)?;
+    let uses_classes = overview.map.groups.keys().any(|group| group.device().is_some());
     let new = match planned.new.filter(|new| overview.map.is_read(*new)) {
-        // The node need not be called, and its release may not support adding disks online.
-        Some(new) => new,
-        None => member.beside(&node.address).add_replacement(directory, old).await?,
+        // Unless the new disk must inherit a class, the node need not be called. Its release may not support adding disks online.
+        Some(new) if !uses_classes => new,
+        _ => member.beside(&node.address).add_replacement(directory, old).await?,
     };
     let change = match planned.way_out.step() {
         Some(step) => {

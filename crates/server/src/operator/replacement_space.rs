@@ -5,7 +5,7 @@ use ashlar_client::ROOM_FOR_MOVES_PER_MILLE;
 use ashlar_control::ops::disk_change::slots_on;
 use ashlar_control::overview::Overview;
 use ashlar_host::DiskUsage;
-use ashlar_placement::drain_forecast;
+use ashlar_placement::{Devices, Planner};
 use ashlar_types::{Disk, DiskId, DiskState};
 use ashlar_wire::proto::DiskStatus;
 use std::collections::BTreeMap;
@@ -30,7 +30,11 @@ pub(super) fn shortage(overview: &Overview, old: &Disk, new: DiskUsage) -> Optio
             status.free_bytes.saturating_sub(margin)
         })
     };
-    let stuck = drain_forecast(map, &[old.id].into(), &|disk| spare(disk) > 0).stuck.len() as u64;
+    let devices = Devices::for_replacement(map, old.id);
+    let stuck = Planner::new(map, &devices)
+        .drain_forecast(&[old.id].into(), &|disk| spare(disk) > 0)
+        .stuck
+        .len() as u64;
     let all = slot_bytes * slots_on(map, old.id) as u64;
     let needed =
         all.saturating_sub(served.keys().copied().map(spare).sum()).max(stuck * slot_bytes);

@@ -23,5 +23,6 @@ mod recover;
 mod rejoin;
 mod revocations;
 mod space;
+mod storage_policy;
 mod streams;
 mod voters;

@@ -51,7 +51,7 @@ async fn lacking(world: &World) -> Option<Vec<(ExtentId, Slot)>> {
 }
 
 /// All extents of objects and parts.
-async fn named(client: &Client) -> Option<BTreeMap<ExtentId, Extent>> {
+pub(crate) async fn named(client: &Client) -> Option<BTreeMap<ExtentId, Extent>> {
     let (mut named, mut at, mut after) = (BTreeMap::new(), KeyPoint::least(), None);
     loop {
         let page = client.inventory(&at, after, PAGE).await.ok()?;

@@ -1,10 +1,13 @@
 //! `ashlar bucket profile`: asks a member, says what it means, and waits for the end where that is wished.
 
+use crate::cli::devices;
 use crate::cli::output::format::{as_json, bytes, table};
 use crate::cli::output::progress::Progress;
 use anyhow::{Result, bail};
 use ashlar::bucket_profile::{AskProfile, HeldAs, ProfileReport, ProfileWish, Redundancy};
 use ashlar::operator::Member;
+use ashlar_api::buckets::{GET_DEVICES, SelectBucket};
+use ashlar_api::devices::{SET_DEVICE_RULE, SetDeviceRule};
 use ashlar_host::Host;
 use ashlar_types::{BucketName, Profile};
 use std::time::Duration;
@@ -43,15 +46,47 @@ pub(crate) async fn run(
     if !report.refusals.is_empty() {
         bail!("refused; nothing was changed: {}", report.refusals.join("; "));
     }
-    if wait { await_profile(host, member, &bucket, json).await } else { Ok(()) }
+    if wait {
+        print!("{}", redundancy(&await_recoding(host, member, &bucket, json).await?, json)?);
+    }
+    if wish.is_none() && !json {
+        // Earlier releases lack the operation, and have no rules.
+        let request = SelectBucket { bucket: bucket.to_string() };
+        let rule = member.api().call(&GET_DEVICES, &request).await.unwrap_or_default();
+        if rule.device.is_some() {
+            let profile = report.now.profile.to_string();
+            println!("{bucket} uses {}.", devices::placement(Some(&profile), &rule));
+        }
+    }
+    Ok(())
 }
 
-async fn await_profile(
+/// Gives a bucket a profile on a device class.
+pub(crate) async fn set_rule(
+    host: &Host,
+    member: &Member,
+    bucket: &str,
+    mut rule: SetDeviceRule,
+    How { wait, json, .. }: How,
+) -> Result<()> {
+    let bucket = BucketName::parse(bucket)?;
+    rule.bucket = Some(bucket.to_string());
+    let info = member.api().call(&SET_DEVICE_RULE, &rule).await?;
+    let text = if json { as_json(&info)? } else { devices::effect(bucket.as_str(), &rule, &info) };
+    println!("{}", text.trim_end());
+    if wait {
+        await_recoding(host, member, &bucket, json).await?;
+    }
+    Ok(())
+}
+
+/// Shows progress until no extent of the bucket awaits re-encoding.
+pub(super) async fn await_recoding(
     host: &Host,
     member: &Member,
     bucket: &BucketName,
     json: bool,
-) -> Result<()> {
+) -> Result<ProfileReport> {
     let mut display = Progress::new(json);
     loop {
         host.clock.sleep(COUNT_EVERY).await;
@@ -59,9 +94,7 @@ async fn await_profile(
         let report = member.bucket_profile(&asked).await?;
         let (waiting, all) = progress(&report.held);
         if waiting == 0 {
-            drop(display);
-            print!("{}", redundancy(&report, json)?);
-            return Ok(());
+            return Ok(report);
         }
         display.update(waiting, format!("{waiting} of {all} extents left to re-encode"));
     }

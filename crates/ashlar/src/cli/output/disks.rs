@@ -13,6 +13,7 @@ struct Line {
     #[serde(flatten)]
     info: DiskInfo,
     node_name: Option<String>,
+    device: Option<String>,
     #[serde(flatten)]
     health: DiskHealth,
 }
@@ -21,12 +22,14 @@ struct Line {
 pub(crate) fn disks(
     overview: &Overview,
     health: &BTreeMap<String, DiskHealth>,
+    classes: &BTreeMap<String, String>,
     json: bool,
 ) -> Result<String> {
     let names: BTreeMap<_, _> =
         views::nodes(overview).into_iter().map(|node| (node.node, node.name)).collect();
     let line = |info: DiskInfo| Line {
         node_name: names.get(&info.node).cloned(),
+        device: classes.get(&info.disk).cloned(),
         health: health.get(&info.disk).copied().unwrap_or_default(),
         info,
     };
@@ -35,7 +38,7 @@ pub(crate) fn disks(
         return as_json(&lines);
     }
     let known = |figure: Option<String>| figure.unwrap_or_else(|| "?".to_owned());
-    let rows = lines.iter().map(|Line { info: line, node_name, health }| {
+    let rows = lines.iter().map(|Line { info: line, node_name, device, health }| {
         let errors = health.read_errors.zip(health.write_errors);
         vec![
             line.disk.clone(),
@@ -52,6 +55,7 @@ pub(crate) fn disks(
             known(health.latency_ms.map(|latency| format!("{latency:.1} ms"))),
             line.slots.to_string(),
             format!("-{} +{}", line.leaving, line.arriving),
+            known(device.clone()),
             known(line.directory.clone()),
         ]
     });
@@ -70,6 +74,7 @@ pub(crate) fn disks(
         "LATENCY",
         "SLOTS",
         "MOVING",
+        "CLASS",
         "DIRECTORY",
     ];
     Ok(table(&heads, rows))

@@ -44,7 +44,8 @@ fn stamped_objects_and_markers() {
     let hidden = HiddenRow::read(&bytes).unwrap();
     assert_eq!(hidden.encode(), bytes);
     assert_eq!((hidden.removal.cluster_ms, hidden.row), (7, VersionRow::Marker(marker)));
-    is_kept(&UsageRow::from([5, 4, 3, 2, 1]), "030504030201");
+    is_kept(&UsageRow::from([5, 4, 3, 2, 1, 0]), "030504030201");
+    is_kept(&UsageRow::from([5, 4, 3, 2, 1, 6]), "04050403020106");
 }
 
 #[test]

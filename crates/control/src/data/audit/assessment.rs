@@ -8,9 +8,10 @@ use super::reuse;
 use crate::data::emptiness::is_empty;
 use ashlar_client::{Client, Failure};
 use ashlar_host::Host;
-use ashlar_types::{DiskId, NodeId, PlacementGroup, SlotSet};
+use ashlar_types::devices::DeviceClass;
+use ashlar_types::{BucketId, DiskId, NodeId, PlacementGroup, SlotSet};
 use futures::future::try_join_all;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Entries that are read from each range's repair index, which lists the weakest extents first.
@@ -40,6 +41,9 @@ pub struct Assessment {
     pub takes_writes: bool,
     /// Whether some placement group needs disks that do not work now and may return.
     pub has_unreachable_group: bool,
+    /// For each device class with open groups: its part of `tolerance`, and whether any group can
+    /// acknowledge a write.
+    pub device_classes: BTreeMap<DeviceClass, (Margins, bool)>,
     /// The nodes without which some data may be unreadable.
     pub(super) needed_nodes: BTreeSet<NodeId>,
     fingerprints: [u64; 2],
@@ -67,6 +71,7 @@ impl Assessment {
             has_majorities: now.has_majorities(),
             takes_writes: now.disks.takes_writes(now.map, None),
             has_unreachable_group: now.disks.has_unreachable_group(now.map),
+            device_classes: device_classes(now),
             needed_nodes: groups
                 .flat_map(|group| now.needed_by(group, SlotSet::EMPTY, 0))
                 .collect(),
@@ -94,8 +99,15 @@ impl Assessment {
         missing: SlotSet,
         unknown: usize,
     ) {
-        self.tolerance = self.tolerance.least(now.of_extent(group, missing, unknown));
+        self.lower(group, now.of_extent(group, missing, unknown));
         self.needed_nodes.extend(now.needed_by(group, missing, unknown));
+    }
+
+    fn lower(&mut self, group: &PlacementGroup, margins: Margins) {
+        self.tolerance = self.tolerance.least(margins);
+        if let Some((own, _)) = group.id.device().and_then(|it| self.device_classes.get_mut(&it)) {
+            *own = own.least(margins);
+        }
     }
 
     async fn count_closed_groups(
@@ -110,14 +122,18 @@ impl Assessment {
             if group.open || report.and_then(|report| report.left_in(group)) == Some(0) {
                 continue;
             }
-            let lower = self.tolerance.least(now.of_extent(group, SlotSet::default(), 0));
-            if lower == self.tolerance {
+            let margins = now.of_extent(group, SlotSet::default(), 0);
+            let of_class = group.id.device().and_then(|class| self.device_classes.get(&class));
+            // The figure of a class is never below that of the cluster.
+            let known = of_class.map_or(self.tolerance, |(own, _)| *own);
+            if known.least(margins) == known {
                 continue;
             }
             let timeout = LIST_TIMEOUT.saturating_sub(host.clock.now() - started);
             let listing = Box::pin(is_empty(now.map, group, None, |ask| client.list_shards(ask)));
             if !host.clock.timeout(timeout, listing).await.unwrap_or(false) {
-                (self.tolerance, self.has_weaker_profile) = (lower, true);
+                self.has_weaker_profile |= self.tolerance.least(margins) != self.tolerance;
+                self.lower(group, margins);
             }
         }
     }
@@ -156,6 +172,17 @@ impl Assessment {
         }
         Ok(())
     }
+}
+
+fn device_classes(now: &Liveness<'_>) -> BTreeMap<DeviceClass, (Margins, bool)> {
+    let open = || now.map.groups.values().filter(|group| group.open);
+    let used: BTreeSet<DeviceClass> = open().filter_map(|group| group.id.device()).collect();
+    let assess = |class| {
+        let groups = open().filter(|group| group.id.device() == Some(class));
+        let is_writable = now.disks.writable_classes(now.map, None).contains(&Some(class));
+        (class, (now.bucket(BucketId::DEFAULT, groups), is_writable))
+    };
+    used.into_iter().map(assess).collect()
 }
 
 fn sharing_disks(now: &Liveness<'_>) -> BTreeSet<DiskId> {

@@ -3,6 +3,7 @@
 
 use crate::overview::id_of;
 use ashlar_client::Client;
+use ashlar_types::devices::DeviceClass;
 use ashlar_types::{ClusterMap, DiskId, NodeId, PlacementGroup};
 use ashlar_wire::proto::PingReply;
 use std::collections::BTreeSet;
@@ -99,11 +100,28 @@ impl DiskStates {
 
     /// Whether a group of any profile has enough disks to acknowledge a write.
     pub(super) fn takes_writes(&self, map: &ClusterMap, stopped: Option<NodeId>) -> bool {
-        let counts = |disk: &DiskId| {
+        self.writable_groups(map, stopped).next().is_some()
+    }
+
+    /// The device classes that have such a group. `None` stands for the groups on all disks.
+    pub(super) fn writable_classes(
+        &self,
+        map: &ClusterMap,
+        stopped: Option<NodeId>,
+    ) -> BTreeSet<Option<DeviceClass>> {
+        self.writable_groups(map, stopped).map(|group| group.id.device()).collect()
+    }
+
+    fn writable_groups<'a>(
+        &'a self,
+        map: &'a ClusterMap,
+        stopped: Option<NodeId>,
+    ) -> impl Iterator<Item = &'a PlacementGroup> {
+        let counts = move |disk: &DiskId| {
             let is_written = map.disks.get(disk).is_some_and(|disk| disk.state.is_written());
             is_written && self.writable.contains(disk) && !is_on(map, *disk, stopped)
         };
-        map.groups.values().filter(|group| group.open).any(|group| {
+        map.groups.values().filter(|group| group.open).filter(move |group| {
             let disks = group.profile.slots().filter_map(|slot| group.written(slot));
             disks.filter(counts).count() >= usize::from(group.profile.acks_min())
         })

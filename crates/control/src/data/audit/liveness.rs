@@ -129,7 +129,7 @@ impl<'a> Liveness<'a> {
         bucket: BucketId,
         groups: impl Iterator<Item = &'g PlacementGroup>,
     ) -> Margins {
-        if bucket.is_class() {
+        if bucket.is_reserved() {
             // Objects of a storage class can be in any range.
             return self.margins(&Interval { start: KeyPoint::least(), end: None }, groups);
         }

@@ -68,7 +68,8 @@ impl CanStop {
         if disks.covers_for_others(map, self.node) {
             self.refusals.push("disks of other nodes are offline or have failed, so data would be unreachable without this node; bring them back or replace them first (see `ashlar disk ls`)".to_owned());
         }
-        if self.can() && disks.takes_writes(map, None) && !disks.takes_writes(map, Some(self.node))
+        if self.can()
+            && disks.writable_classes(map, None) != disks.writable_classes(map, Some(self.node))
         {
             self.refusals.push(NO_WRITES.to_owned());
         }

@@ -1,10 +1,12 @@
 //! Decides which content is not stored as new content would be.
 
 use ashlar_client::Client;
+use ashlar_types::devices::DeviceClass;
+use ashlar_types::layout::{Encoding, Layout};
 use ashlar_types::summary::{Class, StorageSummary, StoredItem};
-use ashlar_types::{BucketId, Extent, ExtentOwner, Profile};
+use ashlar_types::{BucketId, Extent, ExtentOwner};
 
-/// An extent with another profile than it should have, or inline bytes above the limit.
+/// An extent with another layout than it should have, or inline bytes above the limit.
 pub(super) struct Outdated {
     pub(super) owner: ExtentOwner,
     /// `None` for inline bytes.
@@ -25,34 +27,40 @@ impl Outdated {
                 length,
                 class: *class,
             });
-            found.extend(pieces.filter(|piece| piece.new_profile(client).is_some()));
+            found.extend(pieces.filter(|piece| piece.new_layout(client).is_some()));
         }
         found
     }
 
-    /// The profile to write it with; `None` if it can stay as it is.
-    pub(super) fn new_profile(&self, client: &Client) -> Option<Profile> {
-        let wanted = || wanted(client, self.owner.at().bucket, self.class, self.length);
+    /// Its device class, if that has space.
+    pub(super) fn wanted_device(&self, client: &Client) -> Option<DeviceClass> {
+        client.wanted_table(ids(client, self.owner.at().bucket, self.class).1, self.length)?.device
+    }
+
+    /// The layout to write it in; `None` if it can stay as it is.
+    pub(super) fn new_layout(&self, client: &Client) -> Option<Layout> {
+        let ids = ids(client, self.owner.at().bucket, self.class);
         match &self.extent {
-            Some(extent) => wanted().filter(|profile| *profile != extent.profile),
-            None if self.length > client.cluster_inline_limit() => wanted(),
+            Some(extent) => client.better_layout(ids, extent.layout(), self.length),
+            None if self.length > client.cluster_inline_limit() => {
+                Some(Layout::new(client.wanted_table(ids.1, self.length)?, Encoding::Plain))
+            }
             None => None,
         }
     }
 }
 
-/// Whether a scan could find anything. The wanted profile changes at one length only, so the extremes decide.
+/// Whether a scan could find anything. No layout is wanted for two lengths unless it is for all between, so the extremes decide.
 pub(super) fn shows_work(client: &Client, bucket: BucketId, summary: &StorageSummary) -> bool {
-    let map = client.map();
-    let mapped = summary.changed_classes.iter().filter(|class| map.profiles.contains_key(*class));
+    let mapped = summary.changed_classes.iter().filter(|&&class| client.is_mapped(class));
     let mut others: Vec<Class> = mapped.copied().map(Some).collect();
     if !others.is_empty() {
         others.push(None);
     }
     let has_outdated_extents =
-        summary.lengths.iter().any(|(&(class, profile), &(shortest, longest))| {
+        summary.lengths.iter().any(|(&(class, layout), &(shortest, longest))| {
             let differs = |class, length| {
-                wanted(client, bucket, class, length).is_some_and(|new| new != profile)
+                client.better_layout(ids(client, bucket, class), layout, length).is_some()
             };
             others
                 .iter()
@@ -63,8 +71,7 @@ pub(super) fn shows_work(client: &Client, bucket: BucketId, summary: &StorageSum
     has_outdated_extents || u64::from(summary.inline_bytes) > client.cluster_inline_limit()
 }
 
-/// The profile of a storage class takes precedence over that of the bucket.
-fn wanted(client: &Client, bucket: BucketId, class: Class, length: u64) -> Option<Profile> {
-    let class = class.filter(|class| client.map().profiles.contains_key(class));
-    client.wanted_profile(class.unwrap_or(bucket), length)
+/// The bucket, and the id that decides the tables: a mapped storage class takes precedence over the bucket.
+fn ids(client: &Client, bucket: BucketId, class: Class) -> (BucketId, BucketId) {
+    (bucket, class.filter(|&class| client.is_mapped(class)).unwrap_or(bucket))
 }

@@ -1,11 +1,12 @@
 //! Counts a bucket's data by erasure profile, by scanning its references. Nothing is cached.
 
 use ashlar_client::{Client, Failure};
+use ashlar_types::devices::Table;
 use ashlar_types::{
     BucketId, ClusterMap, Epoch, Extent, InventoryPosition, KeyPoint, Profile, UploadId,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The page size of the scan.
@@ -22,25 +23,25 @@ pub struct HeldAs {
     pub extents: u64,
     /// Their bytes, as clients see them.
     pub bytes: u64,
-    /// The extents that await re-encoding with another profile.
+    /// The extents that await re-encoding with another profile, device class or encoding.
     pub waiting: u64,
 }
 
-/// Scans all ranges of the bucket. `map` is the root's current map.
+/// Scans all ranges of the bucket. `map` is the root's current map. Also returns the tables that hold its data.
 pub(super) async fn count(
     client: &Client,
     map: &ClusterMap,
     bucket: BucketId,
-) -> Result<Vec<HeldAs>, Failure> {
-    // `wanted_profile` uses this node's map, which must therefore be current.
+) -> Result<(Vec<HeldAs>, BTreeSet<Table>), Failure> {
+    // `better_layout` uses this node's map, which must therefore be current.
     client.map_after(Epoch(map.epoch.0.saturating_sub(1)), MAP_TIMEOUT).await;
-    let mut held = BTreeMap::new();
+    let (mut held, mut tables) = (BTreeMap::new(), BTreeSet::new());
     let mut at = KeyPoint::new(bucket, []);
     loop {
-        let end = count_range(client, &at, &mut held).await?;
+        let end = count_range(client, &at, &mut held, &mut tables).await?;
         match end.filter(|end| end.bucket == bucket) {
             Some(end) => at = end,
-            None => return Ok(held.into_values().collect()),
+            None => return Ok((held.into_values().collect(), tables)),
         }
     }
 }
@@ -50,6 +51,7 @@ async fn count_range(
     client: &Client,
     at: &KeyPoint,
     held: &mut BTreeMap<Profile, HeldAs>,
+    tables: &mut BTreeSet<Table>,
 ) -> Result<Option<KeyPoint>, Failure> {
     let bucket = at.bucket;
     let mut after = Some(InventoryPosition::Object(KeyPoint::new(bucket, [])));
@@ -57,7 +59,8 @@ async fn count_range(
         let page = client.inventory(at, after, PAGE_EXTENTS).await?;
         for (content, id) in client.with_profile_ids(page.entries).await? {
             if content.owner.at().bucket == bucket {
-                content.extents.iter().for_each(|extent| add(client, id, extent, held));
+                content.extents.iter().for_each(|extent| add(client, (bucket, id), extent, held));
+                tables.extend(content.extents.iter().map(|extent| extent.layout().table));
             }
         }
         after = page.next.and_then(|next| within(bucket, next));
@@ -67,14 +70,18 @@ async fn count_range(
     }
 }
 
-fn add(client: &Client, id: BucketId, extent: &Extent, held: &mut BTreeMap<Profile, HeldAs>) {
+fn add(
+    client: &Client,
+    ids: (BucketId, BucketId),
+    extent: &Extent,
+    held: &mut BTreeMap<Profile, HeldAs>,
+) {
     let profile = extent.profile;
     let none = HeldAs { profile, extents: 0, bytes: 0, waiting: 0 };
     let sum = held.entry(profile).or_insert(none);
     sum.extents += 1;
     sum.bytes += extent.length;
-    let wanted = client.wanted_profile(id, extent.length);
-    sum.waiting += u64::from(wanted.is_some_and(|wanted| wanted != profile));
+    sum.waiting += u64::from(client.better_layout(ids, extent.layout(), extent.length).is_some());
 }
 
 /// The next scan position, skipping other buckets. A range lists all objects first, then all parts.

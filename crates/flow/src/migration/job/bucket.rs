@@ -353,7 +353,7 @@ impl<'a> BucketTask<'a> {
     async fn read_settings(&self) -> Result<Settings> {
         let Run { context, job, .. } = self.run;
         let remote = context.sources.current().await?;
-        Box::pin(Settings::read(context, &remote, job.is_minio, &self.name)).await
+        Box::pin(Settings::read(context, &remote, job, &self.name)).await
     }
 
     async fn apply_settings(&mut self, settings: Settings) -> Result<()> {

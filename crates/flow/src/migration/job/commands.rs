@@ -217,6 +217,7 @@ fn set_options(
     directory: &Directory,
     changes: &mut Changes,
 ) -> Result<()> {
+    job.set_tiers(&request.tiers)?;
     let limit = |new: Option<u64>, old| new.or(old).filter(|&rate| rate > 0);
     job.bytes_per_second = limit(request.bytes_per_second, job.bytes_per_second);
     job.objects_per_second = limit(request.objects_per_second, job.objects_per_second);

@@ -33,7 +33,8 @@ impl Migrations {
 
     async fn build_plan(&self, request: &MigrationRequest) -> Result<MigrationPlan> {
         let previous = Job::load(&*self.auth.directory().await?)?;
-        let (job, remote) = self.examine(request, &previous).await?;
+        let (mut job, remote) = self.examine(request, &previous).await?;
+        job.set_tiers(&request.tiers)?;
         let mut plan = MigrationPlan::default();
         plan.minio = job.is_minio;
         (plan.identities, plan.findings) = self.plan_identities(&job, &remote).await?;
@@ -42,7 +43,7 @@ impl Migrations {
             let blocking = |reason| Finding::new(Some(name), "bucket", reason).blocking();
             plan.findings.extend(objection(&self.client, name).await?.map(blocking));
             let read = async {
-                let settings = Settings::read(self, &remote, job.is_minio, name).await?;
+                let settings = Settings::read(self, &remote, &job, name).await?;
                 anyhow::Ok((settings, self.count_versions(&remote, name, deadline).await?))
             };
             let (settings, mut bucket) = read.await.with_context(|| format!("bucket {name}"))?;

@@ -17,6 +17,8 @@ const JOB: &str = "job";
 /// Every node caches the records, so the buckets share this much for each of their lists.
 const FINDINGS_BYTES_MAX: usize = 4 << 20;
 const LOSSES_MAX: usize = 16;
+const TIERS_MAX: usize = 100;
+const TIER_BYTES_MAX: usize = 255;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Job {
@@ -42,6 +44,9 @@ pub(super) struct Job {
     /// The first URL of each MinIO deployment, by its id. Kept across migrations.
     #[serde(default)]
     pub(super) deployments: BTreeMap<String, String>,
+    /// See [`ashlar_api::migration::MigrationRequest::tiers`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) tiers: BTreeMap<String, String>,
     pub(super) error: Option<String>,
 }
 
@@ -71,6 +76,25 @@ pub(super) struct Identities {
 }
 
 impl Job {
+    /// An empty mapping keeps the present one.
+    pub(super) fn set_tiers(&mut self, tiers: &BTreeMap<String, String>) -> Result<()> {
+        let classes = ashlar_types::lifecycle::TRANSITION_CLASSES;
+        anyhow::ensure!(
+            tiers.len() <= TIERS_MAX
+                && tiers.keys().all(|tier| (1..=TIER_BYTES_MAX).contains(&tier.len())),
+            "at most {TIERS_MAX} tiers can be mapped, with names of 1 to {TIER_BYTES_MAX} bytes"
+        );
+        anyhow::ensure!(
+            tiers.values().all(|class| classes.contains(&class.as_str())),
+            "a tier must be mapped to one of {}",
+            classes.join(", ")
+        );
+        if !tiers.is_empty() {
+            self.tiers.clone_from(tiers);
+        }
+        Ok(())
+    }
+
     /// The URL under which the source's identities are recorded. An earlier migration may have chosen it.
     pub(super) fn origin(&self) -> &str {
         let first = self.identities.deployment.as_ref().and_then(|id| self.deployments.get(id));

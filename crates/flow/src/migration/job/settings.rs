@@ -1,6 +1,7 @@
 //! Reads a bucket's settings from the source, and applies them here.
 
 use super::context::Migrations;
+use super::record::Job;
 use crate::migration::remote::Remote;
 use crate::migration::source::SourceError;
 use anyhow::{Context, Result};
@@ -48,10 +49,10 @@ impl Settings {
     pub(super) async fn read(
         context: &Migrations,
         remote: &Remote,
-        is_minio: bool,
+        job: &Job,
         bucket: &str,
     ) -> Result<Self> {
-        let mut notes = Vec::new();
+        let (is_minio, mut notes) = (job.is_minio, Vec::new());
         let body = remote.subresource(bucket, "versioning").await?.unwrap_or_default();
         let mut settings = Self {
             bucket: bucket.to_owned(),
@@ -66,7 +67,7 @@ impl Settings {
             let body = settings.readable(name, remote.subresource(bucket, name).await)?;
             let mut notes = Vec::new();
             let body = body.unwrap_or_default();
-            match settings.translate(context, is_minio, kind, &body, &mut notes) {
+            match settings.translate(context, job, kind, &body, &mut notes) {
                 Ok(value) => settings.values.extend(value.map(|value| (name.to_owned(), value))),
                 Err(error) => settings.lose(name, &format!("not copied: {error:#}")),
             }
@@ -138,16 +139,16 @@ impl Settings {
     fn translate(
         &self,
         context: &Migrations,
-        is_minio: bool,
+        job: &Job,
         kind: SettingKind,
         body: &[u8],
         notes: &mut Vec<String>,
     ) -> Result<Option<BucketSetting>> {
-        let mut setting = foreign::parse_setting(kind, body, notes)?;
+        let mut setting = foreign::parse_setting_with_tiers(kind, body, &job.tiers, notes)?;
         match &mut setting {
             Some(BucketSetting::Lifecycle(rules)) => rules.day_ms = context.lifecycle_day_ms,
             Some(BucketSetting::Policy(BucketPolicy { text, principals })) => {
-                if is_minio {
+                if job.is_minio {
                     let translation = ashlar_minio::policy::translate_bucket(text, &self.bucket)?;
                     *text = translation.document;
                     notes.extend(translation.notes);

@@ -5,13 +5,18 @@ use super::parse::{id_of, lifecycle_of, root_of, rule};
 use crate::protocol::error::S3Result;
 use crate::protocol::xml::{Element, named};
 use ashlar_types::lifecycle::Lifecycle;
+use std::collections::BTreeMap;
 
-/// Transitions name the other store's tiers.
-const DROPPED_ACTIONS: [&str; 4] =
-    ["Transition", "NoncurrentVersionTransition", "DelMarkerExpiration", "AllVersionsExpiration"];
+const DROPPED_ACTIONS: [&str; 2] = ["DelMarkerExpiration", "AllVersionsExpiration"];
+/// These name the other store's tiers.
+const TRANSITIONS: [&str; 2] = ["Transition", "NoncurrentVersionTransition"];
 
-/// `None` if no rule remains.
-pub(crate) fn parse(body: &[u8], notes: &mut Vec<String>) -> S3Result<Option<Lifecycle>> {
+/// `tiers` has the storage class for each tier. `None` if no rule remains.
+pub(crate) fn parse(
+    body: &[u8],
+    tiers: &BTreeMap<String, String>,
+    notes: &mut Vec<String>,
+) -> S3Result<Option<Lifecycle>> {
     let mut root = root_of(body)?;
     root.children.retain(|child| child.name != "ExpiryUpdatedAt");
     root.check_children(&[], &["Rule"])?;
@@ -21,6 +26,9 @@ pub(crate) fn parse(body: &[u8], notes: &mut Vec<String>) -> S3Result<Option<Lif
         for action in drop_actions(element) {
             notes.push(format!("rule {id:?}: <{action}> is not copied"));
         }
+        notes.extend(
+            map_transitions(element, tiers).iter().map(|note| format!("rule {id:?}: {note}")),
+        );
         rule(element, String::new())
             .inspect_err(|error| {
                 notes.push(format!("rule {id:?} is not copied: {}", error.message));
@@ -49,6 +57,37 @@ fn normalize_filter(rule: &mut Element) {
     }
 }
 
+/// Renames the tiers of the transitions, and removes those that cannot be copied. Returns the reasons.
+fn map_transitions(element: &mut Element, tiers: &BTreeMap<String, String>) -> Vec<String> {
+    let is_transition = |child: &mut Element| TRANSITIONS.contains(&child.name.as_str());
+    let mut notes = Vec::new();
+    for mut action in element.children.extract_if(.., is_transition).collect::<Vec<_>>() {
+        let (name, tier) = (action.name.clone(), action.text("StorageClass").unwrap_or_default());
+        let Some((_, class)) = tiers.iter().find(|(known, _)| known.eq_ignore_ascii_case(&tier))
+        else {
+            notes.push(format!(
+                "<{name}> is not copied; to keep it, map its tier {tier:?} to a storage class with --tier"
+            ));
+            continue;
+        };
+        let fields = action.children.iter_mut().filter(|child| child.name == "StorageClass");
+        fields.for_each(|field| field.set_text(class));
+        // MinIO omits a delay of zero days.
+        let delay = if name == TRANSITIONS[0] { "Days" } else { "NoncurrentDays" };
+        if action.child(delay).is_none() && action.child("Date").is_none() {
+            let mut days = named(delay);
+            days.set_text("0");
+            action.children.push(days);
+        }
+        element.children.push(action);
+        if let Err(error) = rule(element, String::new()) {
+            element.children.pop();
+            notes.push(format!("<{name}> is not copied: {}", error.message));
+        }
+    }
+    notes
+}
+
 /// Returns the names of the removed elements.
 fn drop_actions(rule: &mut Element) -> Vec<String> {
     let is_dropped = |child: &mut Element| DROPPED_ACTIONS.contains(&child.name.as_str());
@@ -70,7 +109,7 @@ mod tests {
             format!("<Status>Enabled</Status><Expiration><Days>1</Days></Expiration>{elements}");
         let body = format!("<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>");
         let mut notes = Vec::new();
-        let lifecycle = parse(body.as_bytes(), &mut notes).unwrap();
+        let lifecycle = parse(body.as_bytes(), &BTreeMap::new(), &mut notes).unwrap();
         (lifecycle.map(|mut lifecycle| lifecycle.rules.remove(0).filter), notes.len())
     }
 
@@ -81,6 +120,24 @@ mod tests {
         let both = "<Filter><Prefix>a</Prefix><ObjectSizeLessThan>9</ObjectSizeLessThan></Filter>";
         let filter = adapt(both).0.unwrap();
         assert_eq!((filter.prefix.as_deref(), filter.smaller_than), (Some("a"), Some(9)));
+    }
+
+    #[test]
+    fn only_valid_transitions_to_mapped_tiers_are_kept() {
+        let tiers = BTreeMap::from([("warm".to_owned(), "STANDARD_IA".to_owned())]);
+        let kept = [("WARM", 3), ("COLD", 3), ("WARM", 99), ("WARM", 0)].map(|(tier, days)| {
+            let days = if days == 0 { String::new() } else { format!("<Days>{days}</Days>") };
+            let body = format!(
+                "<LifecycleConfiguration><Rule><Status>Enabled</Status><Expiration><Days>9</Days></Expiration>\
+                 <Transition>{days}<StorageClass>{tier}</StorageClass></Transition></Rule></LifecycleConfiguration>"
+            );
+            let mut notes = Vec::new();
+            let mut rule = parse(body.as_bytes(), &tiers, &mut notes).unwrap().unwrap().rules.remove(0);
+            assert!(rule.expiration.is_some());
+            (rule.transitions.pop().map(|(_, class)| class), notes.len())
+        });
+        let mapped = (Some("STANDARD_IA".to_owned()), 0);
+        assert_eq!(kept, [mapped.clone(), (None, 1), (None, 1), mapped]);
     }
 
     #[test]

@@ -157,7 +157,7 @@ async fn count(client: &Client, holds: &[Hold], bytes: &mut [u64]) -> Result<(),
             for (index, hold) in holds.iter().enumerate() {
                 let held = hold.garbage(&range.interval);
                 let own = page.extents.iter().filter(|(one, freed)| held.contains(one.id, *freed));
-                bytes.lock()[index] += own.map(|(extent, _)| extent.length).sum::<u64>();
+                bytes.lock()[index] += own.map(|(extent, _)| extent.stored_length()).sum::<u64>();
             }
             if !page.more {
                 return Ok(());

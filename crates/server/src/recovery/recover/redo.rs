@@ -24,7 +24,7 @@ pub(super) fn map(
     let mut map = newest.clone();
     // The first recovery may have lacked these buckets.
     for (bucket, profile) in old.profiles {
-        if map.groups.values().any(|group| group.open && group.profile == profile) {
+        if map.groups.values().any(|group| group.open && group.table() == profile.into()) {
             map.profiles.entry(bucket).or_insert(profile);
         }
     }
