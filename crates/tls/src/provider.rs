@@ -1,4 +1,5 @@
-//! The aws-lc provider of rustls, with AES-GCM for TLS 1.3 from `ring` where that is faster.
+//! The aws-lc provider of rustls, with our own AES-GCM record protection for TLS 1.3, which uses `ring` where that is faster and
+//! copies in small pieces.
 //!
 //! Only the cipher is replaced. rustls still derives keys and nonces, counts records and updates keys.
 
@@ -16,16 +17,15 @@ use rustls::{
 };
 use std::sync::{Arc, LazyLock};
 
-/// glibc makes longer copies with `rep movsb`. On Zen 3 that is ten times slower if the offsets within their pages differ by a few
+/// glibc makes longer copies with `rep movsb`. On AMD Zen that is up to ten times slower if the offsets within their pages differ by a few
 /// bytes, as those of a page-aligned buffer and of the content after a record header do.
 const COPY_BYTES_MAX: usize = 2048;
 
-static RING_SUITES: LazyLock<[Tls13CipherSuite; 2]> = LazyLock::new(|| {
-    [
-        replace_cipher(cipher_suite::TLS13_AES_128_GCM_SHA256, &RingGcm { key_bytes: 16 }),
-        replace_cipher(cipher_suite::TLS13_AES_256_GCM_SHA384, &RingGcm { key_bytes: 32 }),
-    ]
-});
+type Suites = LazyLock<[Tls13CipherSuite; 2]>;
+
+static AWS_LC_SUITES: Suites =
+    LazyLock::new(|| gcm_suites(&const { Gcm::both(AesLibrary::AwsLc) }));
+static RING_SUITES: Suites = LazyLock::new(|| gcm_suites(&const { Gcm::both(AesLibrary::Ring) }));
 
 /// The provider for this processor. Its first suite is AES-128-GCM.
 pub fn provider() -> Arc<CryptoProvider> {
@@ -35,33 +35,47 @@ pub fn provider() -> Arc<CryptoProvider> {
 pub(crate) fn provider_of(library: AesLibrary) -> Arc<CryptoProvider> {
     let mut provider = default_provider();
     let suites = &mut provider.cipher_suites;
-    if library == AesLibrary::Ring {
-        for suite in suites.iter_mut() {
-            let replacement = RING_SUITES.iter().find(|ring| ring.common.suite == suite.suite());
-            *suite = replacement.map_or(*suite, SupportedCipherSuite::Tls13);
-        }
+    let replacements = if library == AesLibrary::Ring { &RING_SUITES } else { &AWS_LC_SUITES };
+    for suite in suites.iter_mut() {
+        let replacement = replacements.iter().find(|ours| ours.common.suite == suite.suite());
+        *suite = replacement.map_or(*suite, SupportedCipherSuite::Tls13);
     }
     // It has ten rounds instead of AES-256's fourteen, and is as strong as P-256 and X25519.
     suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)
 }
 
-fn replace_cipher(suite: SupportedCipherSuite, cipher: &'static RingGcm) -> Tls13CipherSuite {
+fn gcm_suites([aes_128, aes_256]: &'static [Gcm; 2]) -> [Tls13CipherSuite; 2] {
+    [
+        replace_cipher(cipher_suite::TLS13_AES_128_GCM_SHA256, aes_128),
+        replace_cipher(cipher_suite::TLS13_AES_256_GCM_SHA384, aes_256),
+    ]
+}
+
+fn replace_cipher(suite: SupportedCipherSuite, cipher: &'static Gcm) -> Tls13CipherSuite {
     let suite = suite.tls13().expect("the caller names a TLS 1.3 suite");
     Tls13CipherSuite { common: CipherSuiteCommon { ..suite.common }, aead_alg: cipher, ..*suite }
 }
 
-struct RingGcm {
+struct Gcm {
+    library: AesLibrary,
     key_bytes: usize,
 }
 
-impl Tls13AeadAlgorithm for RingGcm {
+impl Gcm {
+    /// AES-128 and AES-256.
+    const fn both(library: AesLibrary) -> [Self; 2] {
+        [Self { library, key_bytes: 16 }, Self { library, key_bytes: 32 }]
+    }
+}
+
+impl Tls13AeadAlgorithm for Gcm {
     fn encrypter(&self, key: AeadKey, iv: Iv) -> Box<dyn MessageEncrypter> {
-        Box::new(TrafficKey::new(&key, iv))
+        Box::new(TrafficKey::new(self.library, &key, iv))
     }
 
     fn decrypter(&self, key: AeadKey, iv: Iv) -> Box<dyn MessageDecrypter> {
-        Box::new(TrafficKey::new(&key, iv))
+        Box::new(TrafficKey::new(self.library, &key, iv))
     }
 
     fn key_len(&self) -> usize {
@@ -84,8 +98,8 @@ struct TrafficKey {
 }
 
 impl TrafficKey {
-    fn new(key: &AeadKey, iv: Iv) -> Self {
-        let cipher = AesGcm::new(AesLibrary::Ring, key.as_ref());
+    fn new(library: AesLibrary, key: &AeadKey, iv: Iv) -> Self {
+        let cipher = AesGcm::new(library, key.as_ref());
         Self { cipher: cipher.expect("rustls derives a key of `key_len` bytes"), iv }
     }
 }

@@ -7,6 +7,8 @@ use rustls::CipherSuite::{
     self, TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 as TLS_1_2, TLS13_AES_128_GCM_SHA256 as AES_128,
     TLS13_AES_256_GCM_SHA384 as AES_256, TLS13_CHACHA20_POLY1305_SHA256 as CHACHA,
 };
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::sync::Arc;
@@ -27,8 +29,17 @@ struct Pair {
     server_reads: Arc<AtomicUsize>,
 }
 
-async fn connect(libraries: [AesLibrary; 2], offered: &[CipherSuite], buffers: usize) -> Pair {
-    let [mut of_client, of_server] = libraries.map(provider_of);
+/// `None` is the unchanged provider of rustls.
+fn provider(library: Option<AesLibrary>) -> Arc<CryptoProvider> {
+    library.map_or_else(|| Arc::new(default_provider()), provider_of)
+}
+
+async fn connect(
+    libraries: [Option<AesLibrary>; 2],
+    offered: &[CipherSuite],
+    buffers: usize,
+) -> Pair {
+    let [mut of_client, of_server] = libraries.map(provider);
     let suites = &mut Arc::make_mut(&mut of_client).cipher_suites;
     suites.retain(|suite| offered.contains(&suite.suite()));
     suites.sort_by_key(|suite| offered.iter().position(|&name| name == suite.suite()));
@@ -77,8 +88,10 @@ async fn transfer(
 }
 
 #[tokio::test]
-async fn the_libraries_interoperate_across_key_updates() {
-    for libraries in [[AwsLc, Ring], [Ring, AwsLc]] {
+async fn each_library_interoperates_with_rustls_across_key_updates() {
+    for libraries in
+        [[None, Some(Ring)], [Some(Ring), None], [None, Some(AwsLc)], [Some(AwsLc), None]]
+    {
         for suite in [AES_128, AES_256, CHACHA, TLS_1_2] {
             let Pair { mut client, mut server, .. } = connect(libraries, &[suite], 1).await;
             for length in [1, 16_384, 100_001] {
@@ -95,27 +108,32 @@ async fn the_libraries_interoperate_across_key_updates() {
 }
 
 #[test]
-fn ring_replaces_two_suites_and_keeps_their_record_limits() {
-    let [stock, ring] = [AwsLc, Ring].map(provider_of);
-    let mut replaced = Vec::new();
-    for (stock, ring) in stock.cipher_suites.iter().zip(&ring.cipher_suites) {
-        let Some((stock, ring)) = stock.tls13().zip(ring.tls13()) else { continue };
-        assert_eq!(stock.common.confidentiality_limit, ring.common.confidentiality_limit);
-        if !std::ptr::eq(stock, ring) {
-            replaced.push(ring.common.suite);
+fn two_suites_are_replaced_and_keep_their_record_limits() {
+    for library in [AwsLc, Ring] {
+        let mut replaced = Vec::new();
+        for stock in default_provider().cipher_suites.iter().filter_map(|suite| suite.tls13()) {
+            let suites = provider_of(library).cipher_suites.clone();
+            let ours = suites.iter().find(|suite| suite.suite() == stock.common.suite);
+            let ours = ours.unwrap().tls13().unwrap();
+            assert_eq!(stock.common.confidentiality_limit, ours.common.confidentiality_limit);
+            if !std::ptr::eq(stock, ours) {
+                replaced.push(ours.common.suite);
+            }
         }
+        assert_eq!(replaced, [AES_256, AES_128]);
     }
-    assert_eq!(replaced, [AES_128, AES_256]);
 }
 
 #[tokio::test]
-async fn ring_rejects_a_record_without_a_valid_tag() {
-    for length in [1, 16, 200] {
-        let Pair { mut client, mut server, .. } = connect([AwsLc, Ring], &[AES_128], 1).await;
-        let record = [vec![23, 3, 3, 0, length], vec![23; usize::from(length)]].concat();
-        client.get_mut().0.write_all(&record).await.unwrap();
-        let error = server.read_u8().await.unwrap_err();
-        assert_eq!(error.downcast::<rustls::Error>().unwrap(), rustls::Error::DecryptError);
+async fn a_record_without_a_valid_tag_is_rejected() {
+    for library in [AwsLc, Ring] {
+        for length in [1, 16, 200] {
+            let mut pair = connect([None, Some(library)], &[AES_128], 1).await;
+            let record = [vec![23, 3, 3, 0, length], vec![23; usize::from(length)]].concat();
+            pair.client.get_mut().0.write_all(&record).await.unwrap();
+            let error = pair.server.read_u8().await.unwrap_err();
+            assert_eq!(error.downcast::<rustls::Error>().unwrap(), rustls::Error::DecryptError);
+        }
     }
 }
 
@@ -126,7 +144,7 @@ async fn aes_128_is_preferred_unless_the_client_avoids_it() {
         (&[CHACHA, AES_256, AES_128], CHACHA),
         (&[AES_256, CHACHA], AES_256),
     ] {
-        let pair = connect([AwsLc; 2], offered, 1).await;
+        let pair = connect([Some(AwsLc); 2], offered, 1).await;
         assert_eq!(pair.server.state().negotiated_cipher_suite().unwrap().suite(), expected);
     }
 }
@@ -134,7 +152,7 @@ async fn aes_128_is_preferred_unless_the_client_avoids_it() {
 #[tokio::test]
 async fn a_large_buffer_reads_eight_records_at_once() {
     for (buffers, expected) in [(0, 64..=256), (1, 8..=9)] {
-        let mut pair = connect([AwsLc; 2], &[AES_128], buffers).await;
+        let mut pair = connect([Some(AwsLc); 2], &[AES_128], buffers).await;
         pair.server_reads.store(0, Relaxed);
         transfer(&mut pair.client, &mut pair.server, MIB).await;
         let reads = pair.server_reads.load(Relaxed);
@@ -146,7 +164,7 @@ async fn a_large_buffer_reads_eight_records_at_once() {
 #[tokio::test]
 async fn a_large_send_buffer_holds_its_permit_until_it_is_sent() {
     for (buffers, expected) in [(0, 64 << 10), (1, 272 << 10)] {
-        let mut pair = connect([AwsLc; 2], &[AES_128], buffers).await;
+        let mut pair = connect([Some(AwsLc); 2], &[AES_128], buffers).await;
         let mut bytes = vec![7; SOCKET_BYTES];
         assert_eq!(pair.server.write(&bytes).await.unwrap(), expected);
         assert_eq!(pair.buffers.available_permits(), buffers);
