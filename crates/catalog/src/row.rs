@@ -12,10 +12,10 @@ use ashlar_types::history::Stamp;
 use ashlar_types::migration::{Mode, Phase};
 use ashlar_types::{
     Attribute, AttributeChange, AttributeKind, Attributes, BucketId, BucketRow, Checksum,
-    DecodeError, Description, Etag, Extent, ExtentOwner, ForeignId, Generation, KeyPoint,
-    MergeDone, ObjectGuard, ObjectId, ObjectRecord, Outcome, PartRecord, PartSummary,
-    RangeDescriptor, RequestToken, SessionId, SliceChanged, SplitAt, SplitDone, Summary, UploadId,
-    UploadRecord, VersionId, VersionName, Versioned, decode, encode,
+    ChecksumAlgorithm, ChecksumType, DecodeError, Description, Etag, Extent, ExtentOwner,
+    ForeignId, Generation, KeyPoint, MergeDone, ObjectGuard, ObjectId, ObjectRecord, Outcome,
+    PartRecord, PartSummary, RangeDescriptor, RequestToken, SessionId, SliceChanged, SplitAt,
+    SplitDone, Summary, UploadId, UploadRecord, VersionId, VersionName, Versioned, decode, encode,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
@@ -261,9 +261,21 @@ impl SummaryRow {
     }
 }
 
+/// A stored [`Checksum`] whose value is not copied.
+#[derive(Deserialize)]
+struct BorrowedChecksum<'a> {
+    algorithm: ChecksumAlgorithm,
+    kind: ChecksumType,
+    _value: &'a [u8],
+}
+
 /// Decodes the listed fields from the start of a current row.
 pub(crate) fn summary(row: &[u8]) -> Result<Summary, CatalogError> {
-    leading_fields(row).map(SummaryRow::shown)
+    // The fields of `SummaryRow`.
+    let (size, modified_ms, etag, sums): (_, _, _, Vec<BorrowedChecksum<'_>>) =
+        leading_fields(row)?;
+    let checksums = sums.into_iter().map(|sum| (sum.algorithm, sum.kind)).collect();
+    Ok(Summary { size, modified_ms, etag, checksums })
 }
 
 /// The size and the modification time, from the start of a current row.
@@ -271,7 +283,7 @@ pub(crate) fn size_and_time(row: &[u8]) -> Result<(u64, u64), CatalogError> {
     leading_fields(row)
 }
 
-fn leading_fields<T: DeserializeOwned>(row: &[u8]) -> Result<T, CatalogError> {
+fn leading_fields<'a, T: Deserialize<'a>>(row: &'a [u8]) -> Result<T, CatalogError> {
     let malformed = |detail: String| {
         CatalogError::Row(DecodeError::Malformed {
             name: ObjectRow::NAME,

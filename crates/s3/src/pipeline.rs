@@ -35,7 +35,7 @@ use crate::storage::{Storage, response_memory};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::request::Parts;
-use http::{Method, Response};
+use http::{HeaderName, HeaderValue, Method, Response, header};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full};
 use std::pin::Pin;
@@ -496,9 +496,13 @@ fn identify(answer: &mut Answer, record: RequestRecord, request_id: String, host
     record.version = version.map(str::to_owned).or(record.version);
     let summary = Summary { operation: record.operation, request_id, code: record.error };
     answer.extensions_mut().insert(record);
-    response::set(answer, "x-amz-request-id", &summary.request_id);
-    response::set(answer, "x-amz-id-2", host_id);
-    response::set(answer, "server", "ashlar");
+    response::set_named(
+        answer,
+        const { HeaderName::from_static("x-amz-request-id") },
+        &summary.request_id,
+    );
+    response::set_named(answer, const { HeaderName::from_static("x-amz-id-2") }, host_id);
+    answer.headers_mut().insert(header::SERVER, const { HeaderValue::from_static("ashlar") });
     answer.extensions_mut().insert(summary);
 }
 

@@ -202,8 +202,17 @@ impl SigningTime {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let time = civil::DateTime::strptime(AMZ_DATE, text).ok()?;
-        Self::at(Offset::UTC.to_timestamp(time).ok()?).filter(|time| time.text == text)
+        let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
+        let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+        if (date.len(), time.len()) != (8, 6) || !is_digits(date) || !is_digits(time) {
+            return None;
+        }
+        let pair = |text: &str, at: usize| text[at..at + 2].parse().ok();
+        let date =
+            civil::Date::new(date[..4].parse().ok()?, pair(date, 4)?, pair(date, 6)?).ok()?;
+        let time = civil::Time::new(pair(time, 0)?, pair(time, 2)?, pair(time, 4)?, 0).ok()?;
+        let ms = Offset::UTC.to_timestamp(date.to_datetime(time)).ok()?.as_millisecond();
+        Some(Self { ms: ms.try_into().ok()?, text: text.to_owned() })
     }
 
     fn at(time: Timestamp) -> Option<Self> {
@@ -230,4 +239,32 @@ fn parse_seconds(text: &str) -> Option<u64> {
 /// Compares signatures in constant time.
 fn is_same(computed: &str, given: &str) -> bool {
     computed.as_bytes().ct_eq(given.as_bytes()).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signing_time_has_exactly_one_spelling() {
+        let parse = |text| SigningTime::parse(text).map(|time| time.ms);
+        assert_eq!(parse("20261123T124126Z"), Some(1_795_437_686_000));
+        assert_eq!(parse("19700101T000000Z"), Some(0));
+        for bad in [
+            "",
+            "20261123T124126",
+            "20261123t124126Z",
+            "2026112T3124126Z",
+            "+0261123T124126Z",
+            "202611+3T124126Z",
+            "20261123T1241\u{e9}Z",
+            "20260229T124126Z",
+            "20261123T240000Z",
+            "20261123T235960Z",
+            "19691231T235959Z",
+            "99991231T235959Z",
+        ] {
+            assert_eq!(parse(bad), None, "{bad}");
+        }
+    }
 }

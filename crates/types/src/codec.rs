@@ -8,6 +8,9 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
+/// Most values fit into a buffer of this size, which then never grows.
+const INITIAL_BYTES: usize = 128;
+
 /// A type that is stored or sent, and so carries its version.
 pub trait Versioned: Serialize + DeserializeOwned {
     /// The type's name in errors.
@@ -59,8 +62,9 @@ pub enum DecodeError {
 
 /// The bytes of `value`, under its current version.
 pub fn encode<T: Versioned>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![value.version()])
-        .expect("serialising into memory fails for no type of ours")
+    let mut bytes = Vec::with_capacity(INITIAL_BYTES);
+    bytes.push(value.version());
+    postcard::to_extend(value, bytes).expect("serialising into memory fails for no type of ours")
 }
 
 /// The value in `bytes`, whichever known version wrote it. Trailing bytes are an error: they would be lost silently.

@@ -17,7 +17,7 @@ pub struct Etag {
 impl fmt::Display for Etag {
     /// Without the quotes in which HTTP carries it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", hex::encode(self.md5))?;
+        write!(f, "{:032x}", u128::from_be_bytes(self.md5))?;
         if self.parts == 0 { Ok(()) } else { write!(f, "-{}", self.parts) }
     }
 }

@@ -1,5 +1,6 @@
 //! Signature Version 4 keys. Deriving one takes more hashing than verifying a request, so each secret caches its latest.
 
+use crate::protocol::sha256::to_hex;
 use aws_lc_rs::hmac::{self, HMAC_SHA256, Key};
 use parking_lot::RwLock;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ impl DerivedKey {
 
     /// The signature of `text`, in hexadecimal.
     pub(crate) fn sign(&self, text: &str) -> String {
-        hex::encode(hmac::sign(&self.key, text.as_bytes()))
+        to_hex(hmac::sign(&self.key, text.as_bytes()).as_ref())
     }
 }
 

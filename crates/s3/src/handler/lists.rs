@@ -17,6 +17,7 @@ use ashlar_types::{
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use std::borrow::Cow;
 
 /// What `encoding-type=url` leaves as it is.
 const KEPT: &AsciiSet =
@@ -45,7 +46,8 @@ pub(crate) struct Names {
 impl Names {
     pub(crate) fn print(self, xml: &mut Xml, element: &str, name: &str) {
         if self.url {
-            xml.text(element, utf8_percent_encode(name, KEPT).to_string());
+            // The encoded text has nothing to escape.
+            xml.value(element, utf8_percent_encode(name, KEPT));
         } else {
             xml.text(element, name);
         }
@@ -220,7 +222,7 @@ impl Handler<'_> {
         with_owner: bool,
     ) {
         xml.text("LastModified", iso(summary.modified_ms));
-        xml.text("ETag", format!("\"{}\"", summary.etag));
+        xml.value("ETag", format_args!("&quot;{}&quot;", summary.etag));
         for (algorithm, kind) in &summary.checksums {
             xml.text("ChecksumAlgorithm", checksum::name(*algorithm));
             xml.text("ChecksumType", checksum::kind_name(*kind));
@@ -243,8 +245,9 @@ fn prefixes(xml: &mut Xml, asked: &Asked, entries: &[(ListEntry, Attributes)]) {
 }
 
 /// Keys are UTF-8. A common prefix may end within a letter where the delimiter is only part of one: it never is.
-pub(crate) fn lossy(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
+pub(crate) fn lossy(bytes: &[u8]) -> Cow<'_, str> {
+    // `from_utf8` is several times faster than `from_utf8_lossy`.
+    std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
 fn name_bytes(entry: &ListEntry) -> &[u8] {
@@ -254,7 +257,7 @@ fn name_bytes(entry: &ListEntry) -> &[u8] {
     }
 }
 
-fn name_of(entry: &ListEntry) -> String {
+fn name_of(entry: &ListEntry) -> Cow<'_, str> {
     lossy(name_bytes(entry))
 }
 

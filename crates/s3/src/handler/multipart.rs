@@ -347,8 +347,8 @@ impl Handler<'_> {
 
 fn next_upload(entry: &UploadEntry) -> (String, String) {
     match entry {
-        UploadEntry::Upload { key, upload, .. } => (lossy(key), upload.to_string()),
-        UploadEntry::CommonPrefix(prefix) => (lossy(prefix), String::new()),
+        UploadEntry::Upload { key, upload, .. } => (lossy(key).into_owned(), upload.to_string()),
+        UploadEntry::CommonPrefix(prefix) => (lossy(prefix).into_owned(), String::new()),
     }
 }
 

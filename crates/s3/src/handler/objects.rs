@@ -6,7 +6,7 @@ use super::versions::not_read;
 use crate::access::RequestRecord;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::{BodyError, Request, parse_key};
-use crate::protocol::response::{Answer, document, empty, set};
+use crate::protocol::response::{Answer, document, empty, set, set_named};
 use crate::protocol::time::http_date;
 use crate::protocol::version::{
     DELETE_MARKER, VERSION_ID, parse_version, set_version, set_written_version,
@@ -27,10 +27,13 @@ use ashlar_types::{
     WriteCondition,
 };
 use futures::StreamExt as _;
-use http::{Response, StatusCode};
+use http::{HeaderValue, Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use std::task::Poll;
+
+/// The number of headers in a typical response to GET or HEAD.
+const USUAL_HEADERS: usize = 12;
 
 /// Most keys of one DeleteObjects.
 const DELETES_MAX: usize = 1000;
@@ -221,10 +224,12 @@ impl Handler<'_> {
         let status =
             if is_part && to > from { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
         let mut answer = if is_head { empty(status) } else { content(status, bytes) };
+        answer.headers_mut().reserve(USUAL_HEADERS);
         describe(&mut answer, &record);
         set_version(&mut answer, version);
-        set(&mut answer, "accept-ranges", "bytes");
-        set(&mut answer, "content-length", (to - from).to_string());
+        let headers = answer.headers_mut();
+        headers.insert(header::ACCEPT_RANGES, const { HeaderValue::from_static("bytes") });
+        headers.insert(header::CONTENT_LENGTH, (to - from).into());
         if is_part && to > from {
             set(&mut answer, "content-range", format!("bytes {from}-{}/{}", to - 1, record.size));
         }
@@ -465,8 +470,8 @@ fn describe(answer: &mut Answer, record: &ObjectRecord) {
     for (name, value) in description::headers(&record.description) {
         set(answer, &name, value);
     }
-    set(answer, "etag", format!("\"{}\"", record.etag));
-    set(answer, "last-modified", http_date(record.modified_ms));
+    set_named(answer, header::ETAG, format!("\"{}\"", record.etag));
+    set_named(answer, header::LAST_MODIFIED, http_date(record.modified_ms));
 }
 
 /// Sets the checksums and what they cover; `parts` of a multipart object.

@@ -87,6 +87,9 @@ pub(crate) fn reads_conditionally(request: &Request) -> bool {
 
 /// Judges the conditions of GET and HEAD.
 pub(crate) fn check_read(request: &Request, record: &ObjectRecord) -> S3Result<()> {
+    if !reads_conditionally(request) {
+        return Ok(());
+    }
     match Headers::of(request, "")?.judge(record) {
         Verdict::Holds => Ok(()),
         Verdict::Failed => Err(Code::PreconditionFailed.into()),

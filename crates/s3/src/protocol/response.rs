@@ -4,6 +4,7 @@ use super::error::{Code, S3Error, S3Result};
 use super::request::BodyError;
 use super::xml::Xml;
 use bytes::Bytes;
+use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Empty, Full};
@@ -27,7 +28,9 @@ pub(crate) fn xml(status: StatusCode, text: String) -> Answer {
     let body = Full::new(Bytes::from(text)).map_err(|never| match never {});
     let mut answer = Response::new(body.boxed_unsync());
     *answer.status_mut() = status;
-    set(&mut answer, "content-type", "application/xml");
+    answer
+        .headers_mut()
+        .insert(CONTENT_TYPE, const { HeaderValue::from_static("application/xml") });
     answer
 }
 
@@ -54,9 +57,14 @@ pub(crate) fn document(root: &str, fill: impl FnOnce(&mut Xml)) -> Answer {
 
 /// Sets a header. What cannot be a header's value (metadata of long ago, say) is left out.
 pub(crate) fn set(answer: &mut Answer, name: &str, value: impl AsRef<[u8]>) {
-    let name = HeaderName::try_from(name);
-    let value = HeaderValue::from_bytes(value.as_ref());
-    if let (Ok(name), Ok(value)) = (name, value) {
+    if let Ok(name) = HeaderName::try_from(name) {
+        set_named(answer, name, value);
+    }
+}
+
+/// Like [`set`], for a name that need not be parsed or copied.
+pub(crate) fn set_named(answer: &mut Answer, name: HeaderName, value: impl AsRef<[u8]>) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_ref()) {
         answer.headers_mut().insert(name, value);
     }
 }

@@ -28,3 +28,10 @@ impl Sha256 {
         self.0.finish().as_ref().try_into().expect("a SHA-256 digest has 32 bytes")
     }
 }
+
+/// A digest or an HMAC in hexadecimal. `hex::encode` is several times slower.
+pub(crate) fn to_hex(digest: &[u8]) -> String {
+    let mut text = vec![0; 2 * digest.len()];
+    hex::encode_to_slice(digest, &mut text).expect("the buffer has two digits for each byte");
+    String::from_utf8(text).expect("the digits are ASCII")
+}

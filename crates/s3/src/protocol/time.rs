@@ -1,7 +1,7 @@
 //! Times as S3 writes them: ISO 8601 in XML, the date of HTTP in headers.
 
 use jiff::Timestamp;
-use jiff::fmt::rfc2822;
+use jiff::fmt::{rfc2822, temporal};
 
 /// The time at so many milliseconds since 1970, or the latest one that can be represented.
 pub fn timestamp(ms: u64) -> Timestamp {
@@ -11,7 +11,11 @@ pub fn timestamp(ms: u64) -> Timestamp {
 
 /// `2026-11-23T12:41:26.000Z`: whole seconds, because clients compare it with `Last-Modified`.
 pub(crate) fn iso(ms: u64) -> String {
-    timestamp(ms).strftime("%Y-%m-%dT%H:%M:%S.000Z").to_string()
+    const PRINTER: temporal::DateTimePrinter = temporal::DateTimePrinter::new().precision(Some(0));
+    let mut text = String::with_capacity(24);
+    PRINTER.print_timestamp(&timestamp(ms), &mut text).expect("writing to a string does not fail");
+    text.pop();
+    text + ".000Z"
 }
 
 /// Like [`iso`], with milliseconds.
@@ -48,6 +52,8 @@ mod tests {
     fn dates_read_back() {
         let ms = 1_795_437_686_123;
         assert_eq!(iso(ms), "2026-11-23T12:41:26.000Z");
+        assert_eq!(iso(999), "1970-01-01T00:00:00.000Z");
+        assert_eq!(iso(u64::MAX), "9999-12-30T22:00:00.000Z");
         assert_eq!(http_date(ms), "Mon, 23 Nov 2026 12:41:26 GMT");
         assert_eq!(parse_http_date(&http_date(ms)), Some(1_795_437_686));
         assert_eq!(parse_http_date("yesterday"), None);

@@ -161,9 +161,13 @@ impl Xml {
 
     /// An element with children.
     pub(crate) fn element(&mut self, name: &str, fill: impl FnOnce(&mut Self)) {
-        let _ = write!(self.0, "<{name}>");
+        self.0.push('<');
+        self.0.push_str(name);
+        self.0.push('>');
         fill(self);
-        let _ = write!(self.0, "</{name}>");
+        self.0.push_str("</");
+        self.0.push_str(name);
+        self.0.push('>');
     }
 
     /// An element with the attributes of a grantee.
@@ -176,14 +180,14 @@ impl Xml {
 
     /// An element with text.
     pub(crate) fn text(&mut self, name: &str, value: impl AsRef<str>) {
-        let _ = write!(self.0, "<{name}>");
-        self.escaped(value.as_ref());
-        let _ = write!(self.0, "</{name}>");
+        self.element(name, |xml| xml.escaped(value.as_ref()));
     }
 
     /// An element with something that prints.
     pub(crate) fn value(&mut self, name: &str, value: impl std::fmt::Display) {
-        let _ = write!(self.0, "<{name}>{value}</{name}>");
+        self.element(name, |xml| {
+            let _ = write!(xml.0, "{value}");
+        });
     }
 
     /// Elements as they stand in our source.
@@ -193,6 +197,10 @@ impl Xml {
 
     /// Text, escaped.
     pub(crate) fn escaped(&mut self, text: &str) {
+        // U+FFFE and U+FFFF start with 0xEF.
+        if !text.bytes().any(|byte| matches!(byte, b'&' | b'<' | b'>' | b'"' | ..0x20 | 0xef)) {
+            return self.0.push_str(text);
+        }
         for letter in text.chars() {
             match letter {
                 '&' => self.0.push_str("&amp;"),
@@ -222,6 +230,16 @@ mod tests {
         let root = parse(text.as_bytes()).expect("well formed");
         assert_eq!((root.name.as_str(), root.raw_text("Key")), ("Root", Some(key)));
         assert_eq!(root.children[1].text("Size").as_deref(), Some("7"));
+    }
+
+    #[test]
+    fn each_special_character_is_escaped_on_its_own() {
+        for letter in ('\0'..='\u{ff}').chain('\u{fff0}'..='\u{10000}') {
+            let mut xml = Xml(String::new());
+            xml.escaped(&format!("a{letter}"));
+            let is_special = letter < ' ' || "&<>\"\u{fffe}\u{ffff}".contains(letter);
+            assert_eq!(xml.0.ends_with(';') && letter != ';', is_special, "{letter:?}");
+        }
     }
 
     #[test]

@@ -11,7 +11,9 @@ use crate::protocol::{checksum, condition};
 /// Rejects the request if one of its headers can be neither honoured nor ignored.
 pub(crate) fn check(operation: Operation, request: &Request) -> S3Result<()> {
     for (name, value) in &request.headers {
-        let (name, value) = (name.as_str(), String::from_utf8_lossy(value.as_bytes()));
+        let (name, bytes) = (name.as_str(), value.as_bytes());
+        let value =
+            std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Into::into);
         let value = value.trim();
         if value.is_empty() {
             continue;

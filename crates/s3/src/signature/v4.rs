@@ -8,11 +8,12 @@ use crate::config::SecretKey;
 use crate::config::derived_key::DerivedKey;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::protocol::request::{Query, Request, add_host};
-use crate::protocol::sha256::Sha256;
+use crate::protocol::sha256::{Sha256, to_hex};
 use crate::protocol::url::{ESCAPED, ESCAPED_IN_PATH};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName};
 use percent_encoding::{percent_decode_str, percent_encode};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -37,8 +38,8 @@ pub(crate) struct Signature {
     scope: Scope,
     pub(super) time: SigningTime,
     pub(super) validity: Validity,
-    /// Sorted and distinct.
-    signed_headers: Vec<String>,
+    /// Sorted, distinct, and separated by semicolons.
+    signed_headers: String,
     value: String,
 }
 
@@ -114,17 +115,19 @@ impl Signature {
         let presigned = validity.is_presigned();
         let bad = |cause| Err(malformed(presigned, cause));
         // Only the access key may contain slashes.
-        let parts: Vec<&str> = credential.rsplitn(5, '/').collect();
-        let ["aws4_request", service, region, date, access_key] = parts[..] else {
+        let mut parts = credential.rsplitn(5, '/');
+        let [Some("aws4_request"), Some(service), Some(region), Some(date), Some(access_key)] =
+            std::array::from_fn(|_| parts.next())
+        else {
             return bad("Credential must have the form KEY/YYYYMMDD/REGION/SERVICE/aws4_request");
         };
         if time.text.get(..8) != Some(date) {
             let message = "the date in Credential differs from the date of the request";
             return Err(S3Error::new(Code::SignatureDoesNotMatch, message));
         }
-        let mut signed_headers: Vec<_> = signed_headers.split(';').map(str::to_owned).collect();
-        signed_headers.sort_unstable();
-        if signed_headers.windows(2).any(|pair| pair[0] == pair[1]) {
+        let mut names: Vec<_> = signed_headers.split(';').collect();
+        names.sort_unstable();
+        if names.windows(2).any(|pair| pair[0] == pair[1]) {
             return bad("SignedHeaders lists a header more than once");
         }
         let scope =
@@ -134,7 +137,7 @@ impl Signature {
             scope,
             time,
             validity,
-            signed_headers,
+            signed_headers: names.join(";"),
             value: value.into(),
         })
     }
@@ -202,19 +205,22 @@ impl Signature {
     }
 
     fn covers(&self, name: &str) -> bool {
-        self.signed_headers.binary_search_by(|signed| signed.as_str().cmp(name)).is_ok()
+        self.signed_headers.split(';').any(|signed| signed == name)
     }
 
     /// Requires `Host` and all `x-amz-*` headers to be signed. The payload hash has its own line in the signed text.
     fn check_coverage(&self, headers: &HeaderMap) -> S3Result<()> {
+        let signed: Vec<&str> = self.signed_headers.split(';').collect();
         let names = headers.keys().map(HeaderName::as_str);
         let required = names.filter(|name| name.starts_with("x-amz-") && *name != payload::HEADER);
-        if let Some(name) = required.chain(["host"]).find(|name| !self.covers(name)) {
+        if let Some(name) =
+            required.chain(["host"]).find(|name| signed.binary_search(name).is_err())
+        {
             return Err(not_signed(name));
         }
         // Any run of white space is signed as one space, but here it would name a different object.
         let source = headers.get("x-amz-copy-source").map(|value| value.as_bytes().trim_ascii());
-        if source.is_some_and(|source| source != collapse_spaces(source)) {
+        if source.is_some_and(|source| source != append_collapsed(Vec::new(), source)) {
             let message = "x-amz-copy-source contains a tab or consecutive spaces; URL-encode it";
             return Err(S3Error::new(Code::InvalidArgument, message));
         }
@@ -225,22 +231,23 @@ impl Signature {
     /// Also returns a signed header that is missing, for which the request must be refused.
     fn canonical_headers(&self, headers: &HeaderMap) -> (Vec<u8>, Option<&str>) {
         let (mut text, mut missing) = (Vec::with_capacity(512), None);
-        for name in &self.signed_headers {
-            let values = headers.get_all(name).iter();
-            let mut values: Vec<_> =
-                values.map(|value| collapse_spaces(value.as_bytes())).collect();
-            if values.is_empty() {
-                match proxied::removed_value(name) {
-                    Some(value) => values.push(value.as_bytes().to_vec()),
-                    None => missing = Some(name.as_str()),
-                }
+        for name in self.signed_headers.split(';') {
+            text.extend_from_slice(name.as_bytes());
+            text.push(b':');
+            let mut values = headers.get_all(name).iter();
+            match (values.next(), proxied::removed_value(name)) {
+                (Some(first), _) => text = append_collapsed(text, first.as_bytes()),
+                (None, Some(removed)) => text.extend_from_slice(removed.as_bytes()),
+                (None, None) => missing = Some(name),
             }
-            for part in [name.as_bytes(), b":", &values.join(&b','), b"\n"] {
-                text.extend_from_slice(part);
+            for value in values {
+                text.push(b',');
+                text = append_collapsed(text, value.as_bytes());
             }
+            text.push(b'\n');
         }
         text.push(b'\n');
-        text.extend_from_slice(self.signed_headers.join(";").as_bytes());
+        text.extend_from_slice(self.signed_headers.as_bytes());
         (text, missing)
     }
 
@@ -260,7 +267,7 @@ impl Signature {
         }
         let method = request.method.as_str();
         // Some clients sign the path as they send it. Both spellings decode to the same bucket and key.
-        for path in [&canonical_path(&request.resource), &request.resource] {
+        for path in [&*canonical_path(&request.resource), &request.resource] {
             for payload in payloads.into_iter().flatten() {
                 if self.signs(key, CanonicalRequest { method, path, query, headers, payload }) {
                     return Ok(true);
@@ -273,7 +280,7 @@ impl Signature {
     fn signs(&self, key: &SigningKey, canonical: CanonicalRequest<'_>) -> bool {
         proxied::candidates(canonical.headers).any(|headers| {
             let text = CanonicalRequest { headers: &headers, ..canonical }.to_bytes();
-            is_same(&key.sign(ALGORITHM, &hex::encode(Sha256::digest(text))), &self.value)
+            is_same(&key.sign(ALGORITHM, &to_hex(&Sha256::digest(text))), &self.value)
         })
     }
 
@@ -366,7 +373,7 @@ impl Scope {
     /// The second and third line of a string to sign.
     fn with_time(&self, time: &SigningTime) -> String {
         let Self { date, region, service, .. } = self;
-        format!("{}\n{date}/{region}/{service}/aws4_request", time.text)
+        [&time.text, "\n", date, "/", region, "/", service, "/aws4_request"].concat()
     }
 }
 
@@ -408,7 +415,7 @@ impl SigningKey {
     }
 
     fn sign(&self, algorithm: &str, text: &str) -> String {
-        self.key.sign(&format!("{algorithm}\n{}\n{text}", self.time_and_scope))
+        self.key.sign(&[algorithm, &self.time_and_scope, text].join("\n"))
     }
 }
 
@@ -425,9 +432,11 @@ fn header_fields(list: &str) -> Option<[&str; 3]> {
     Some([values[0]?, values[1]?, values[2]?])
 }
 
-fn canonical_path(path: &str) -> String {
-    let decoded: Vec<u8> = percent_decode_str(path).collect();
-    percent_encode(&decoded, ESCAPED_IN_PATH).to_string()
+fn canonical_path(path: &str) -> Cow<'_, str> {
+    match percent_decode_str(path).into() {
+        Cow::Borrowed(bytes) => percent_encode(bytes, ESCAPED_IN_PATH).into(),
+        Cow::Owned(bytes) => percent_encode(&bytes, ESCAPED_IN_PATH).to_string().into(),
+    }
 }
 
 fn canonical_query(query: &Query) -> String {
@@ -451,9 +460,16 @@ fn sorted_query(
     pairs.iter().map(|pair| pair.join("=")).collect::<Vec<_>>().join("&")
 }
 
-fn collapse_spaces(value: &[u8]) -> Vec<u8> {
+/// Appends the words of `value`, separated by single spaces.
+fn append_collapsed(mut text: Vec<u8>, value: &[u8]) -> Vec<u8> {
     let words = value.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-    words.collect::<Vec<_>>().join(&b' ')
+    for (index, word) in words.enumerate() {
+        if index > 0 {
+            text.push(b' ');
+        }
+        text.extend_from_slice(word);
+    }
+    text
 }
 
 fn malformed(presigned: bool, cause: &str) -> S3Error {
