@@ -59,7 +59,7 @@ pub(super) fn class_id(call: &Call, name: &str) -> Result<BucketId, ApiError> {
     let rule_only = RULE_ONLY.into_iter().find_map(|(known, id)| (known == name).then_some(id));
     let id = rule_only.or_else(|| BucketId::of_class(name)).ok_or_else(|| {
         ApiError::invalid(format!(
-            "the storage class must be one of {}; STANDARD and SMALL need a device class",
+            "the storage class must be one of {}, or STANDARD or SMALL with a device class; names are case-sensitive",
             STORAGE_CLASSES.join(", ")
         ))
     })?;
