@@ -1,0 +1,116 @@
+"""Counts the instructions and allocations of small requests with callgrind. Run: test_request_cost.py BINARY [DIRECTORY]
+
+The limits are for the development build with Rust 1.95 on x86-64. DIRECTORY keeps the profiles, for `callgrind_annotate`.
+"""
+
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from launcher import ASHLAR, SINGLE_ENV, Server, run
+from suite import content, equal
+
+# Requests of each kind.
+COUNT = 100
+# A function that runs once per request, under both of rustc's mangling schemes. callgrind starts a new profile there.
+BOUNDARY = ["ashlar_s3::protocol::request::Request::parse", "<ashlar_s3::protocol::request::Request>::parse"]
+BODY = content("cost", 4096)
+ALLOCATOR = re.compile(r"(mi_(m|z|re)alloc(_aligned)?|malloc|calloc|realloc)")
+# Instructions and allocations per request.
+LIMITS = {"PUT": (1_180_000, 540), "GET": (470_000, 245), "HEAD": (410_000, 215), "LIST": (2_750_000, 1180)}
+
+
+class CountedServer(Server):
+    def start(self, directory):
+        self.directory = directory
+        options = ["--tool=callgrind", "--instr-atstart=no", "--compress-strings=no", "--fair-sched=yes", "--quiet"]
+        options += [*(f"--dump-before={name}" for name in BOUNDARY), f"--callgrind-out-file={directory}/profile"]
+        command = ["valgrind", *options, ASHLAR, "server", directory / "disk"]
+        ports = ["--listen", self.public, "--internal-listen", self.internal, "--admin-listen", self.admin]
+        # The number of threads would otherwise depend on the machine.
+        environment = SINGLE_ENV | {"TOKIO_WORKER_THREADS": "2"}
+        with open(self.log_file, "wb") as log:
+            self.process = subprocess.Popen([*command, *ports], env=environment, stdout=log, stderr=log)
+        return self.ready()
+
+    def profiles(self):
+        return set(self.directory.glob("profile.*"))
+
+
+def parse(profile):
+    instructions = allocations = 0
+    caller = callee = ""
+    for line in profile.splitlines():
+        key, _, value = line.partition("=")
+        if key == "fn":
+            caller = value
+        elif key == "cfn":
+            callee = value
+        elif key == "calls" and ALLOCATOR.fullmatch(callee) and not caller.lstrip("_").startswith("mi_"):
+            allocations += int(value.split()[0])
+        elif line.startswith("totals:"):
+            instructions = int(line.split()[1])
+    assert instructions and allocations, "the profile has no counts"
+    return instructions, allocations
+
+
+def requests(s3):
+    def where(number):
+        return {"Bucket": "cost", "Key": f"folder/object-{number:06}"}
+
+    return {
+        "PUT": lambda number: s3.put_object(**where(number), Body=BODY),
+        "GET": lambda number: equal(s3.get_object(**where(number))["Body"].read(), BODY),
+        "HEAD": lambda number: equal(s3.head_object(**where(number))["ContentLength"], len(BODY)),
+        "LIST": lambda _: equal(s3.list_objects_v2(Bucket="cost", MaxKeys=100)["KeyCount"], 100),
+    }
+
+
+def measure(server):
+    """Yields each operation with its instructions and allocations.
+
+    A profile covers all threads from one request to the next. Timers and background jobs only add to it, and more so on a
+    busy machine, so the result is the lowest decile.
+    """
+    server.s3.create_bucket(Bucket="cost")
+    run("vgdb", f"--pid={server.process.pid}", "instrumentation", "on")
+    for name, send in requests(server.s3).items():
+        send(0)
+        earlier = server.profiles()
+        for number in range(1, COUNT + 1):
+            send(number)
+        profiles = [parse(path.read_text()) for path in server.profiles() - earlier]
+        assert len(profiles) == COUNT, f"{len(profiles)} profiles: {BOUNDARY[0]} must run once per request, and not be inlined"
+        yield name, [sorted(counts)[COUNT // 10] for counts in zip(*profiles, strict=True)]
+
+
+def main():
+    if not shutil.which("valgrind"):
+        print("SKIP request costs: valgrind is not installed\n0 passed, 0 failed, 1 skipped")
+        return
+    failed = 0
+    with tempfile.TemporaryDirectory() as temporary:
+        directory = Path(temporary)
+        server = CountedServer(directory / "log")
+        try:
+            for name, counts in measure(server.start(directory)):
+                is_within = all(count <= limit for count, limit in zip(counts, LIMITS[name], strict=True))
+                failed += not is_within
+                verdict = "PASS" if is_within else "FAIL"
+                print(f"{verdict} {name}: {counts[0]} instructions and {counts[1]} allocations; the limits are {LIMITS[name]}")
+        except Exception:
+            print(server.log()[-3000:])
+            raise
+        finally:
+            server.kill()
+        if len(sys.argv) > 2:
+            shutil.copytree(directory, sys.argv[2], ignore=shutil.ignore_patterns("disk"), dirs_exist_ok=True)
+    print(f"{len(LIMITS) - failed} passed, {failed} failed")
+    sys.exit(1 if failed else 0)
+
+
+if __name__ == "__main__":
+    main()
