@@ -44,7 +44,7 @@ def corpus(kind: str, arguments: argparse.Namespace, directory: Path) -> list[Pa
         content += part[: limit - len(content)]
         if len(content) == limit:
             break
-    objects = []
+    objects: list[Path] = []
     for start in range(0, len(content), arguments.object_mib * MIB):
         # MinIO compresses by the suffix of the key.
         objects.append(directory / f"{kind.split()[0].lower()}-{len(objects)}.txt")
