@@ -81,7 +81,8 @@ def refusals_and_dry_runs_change_nothing(directory):
 
     with node(directory):
         ashlar("storage-class set GLACIER 1+3")
-        assert "must be one of" in error("STANDARD 2+2")
+        assert "must be one of" in error("glacier 2+2")
+        assert "only together with a device class" in error("STANDARD 2+2")
         assert "needs 11 disks" in error("GLACIER 8+3")
         assert "is weaker" in error("GLACIER 3+1")
         assert "would use 2+2" in ashlar("storage-class set GLACIER 2+2 --accept --dry-run")
