@@ -14,7 +14,7 @@ GLIBC_LIBRARIES = "ld-linux", "libc.so", "libdl.so", "libm.so", "libpthread.so",
 
 def archive(name: str, binary: bytes, documents: Tree) -> bytes:
     """Has what a machine without the source tree needs, including the manual."""
-    included = tracked("README.md", "CHANGELOG.md", "docs", ":!docs/reliability/runs", "cluster/compose", "cluster/monitoring", "cluster/systemd")
+    included = tracked("README.md", "CHANGELOG.md", ".github/SECURITY.md", "docs", ":!docs/reliability/runs", "cluster/compose", "cluster/monitoring", "cluster/systemd")
     return compress(tar(below(name, included | documents | {"ashlar": File(binary, 0o755)})))
 
 

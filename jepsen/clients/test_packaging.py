@@ -1,6 +1,6 @@
 """The files in cluster/. Run: test_packaging.py BINARY [WORD]
 
-Needs dpkg-dev, systemd-analyze, promtool and helm, which `.ci/packages` installs.
+Needs systemd-analyze, promtool and helm, which `.ci/packages` installs.
 """
 
 import json

@@ -18,7 +18,7 @@ from suite import check, equal
 from test_manual import BLOCK
 
 BASE = Path("target/debian-root")
-_, PREPARE, START = (code for _, code in BLOCK.findall(Path("docs/deploy/packages.md").read_text()))
+PREPARE, START = (code for _, code in BLOCK.findall(Path("docs/deploy/packages.md").read_text()))
 
 
 class System:

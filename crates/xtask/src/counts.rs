@@ -32,6 +32,10 @@ impl Counts {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.passed + self.failed == 0
+    }
+
     /// Whether every test of the tier ran.
     pub(crate) fn covers_tier(&self) -> bool {
         self.skipped == self.deferred

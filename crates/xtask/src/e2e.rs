@@ -188,7 +188,8 @@ mod tests {
             let file = entry.unwrap().file_name().into_string().unwrap().replace('_', "-");
             if let Some(name) = file.strip_prefix("test-").and_then(|rest| rest.strip_suffix(".py"))
             {
-                assert!(suites.contains(&name) || name == "stored-policies", "{name} never runs");
+                let is_piece = ["stored-policies", "install", "aarch64"].contains(&name);
+                assert!(suites.contains(&name) || is_piece, "{name} never runs");
             }
         }
     }

@@ -32,6 +32,10 @@ const BROKERS: [&str; 6] = [
 ];
 /// What the large history suite needs in addition.
 const DELTA_LAKE: [&str; 2] = ["arro3-core==0.9.1", "deltalake==1.7.0"];
+/// What the suite for the release files needs in addition.
+const SBOM: [&str; 1] = ["cyclonedx-python-lib[json-validation]==11.14.0"];
+/// The C compiler and linker of release builds.
+const PACKAGING: [&str; 2] = ["cargo-zigbuild==0.24.1", "ziglang==0.17.1"];
 const LINTERS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
 /// Scripts in `jepsen/clients` that are older than the lint and exempt from it.
 const EXEMPT: [&str; 8] =
@@ -55,6 +59,16 @@ pub(crate) fn for_brokers() -> Result<PathBuf> {
 /// An interpreter that also has the Delta Lake client.
 pub(crate) fn for_delta_lake() -> Result<PathBuf> {
     environment(Path::new("target/e2e/venv-delta-lake"), &[&CLIENTS[..], &DELTA_LAKE[..]].concat())
+}
+
+/// An interpreter that also has a validator for CycloneDX.
+pub(crate) fn for_sbom() -> Result<PathBuf> {
+    environment(Path::new("target/e2e/venv-sbom"), &[&CLIENTS[..], &SBOM[..]].concat())
+}
+
+/// An interpreter with the tools of `cargo xtask dist`.
+pub(crate) fn for_packaging() -> Result<PathBuf> {
+    environment(Path::new("target/packaging/venv"), &PACKAGING)
 }
 
 /// Runs ruff on the Python files, and mypy on the launcher and those outside the client tests.

@@ -1,6 +1,7 @@
 //! The stages of a run, and how long each took.
 
 use anyhow::{Context, Result, ensure};
+use std::ffi::OsStr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -64,7 +65,7 @@ pub(crate) fn cargo_command(args: &str) -> Command {
 /// A program that may run Cargo, with a wrapper that leaves most test executables unoptimised.
 ///
 /// Nothing here may change Cargo's fingerprints, or `cargo run` and xtask would each compile everything.
-pub(crate) fn in_build_environment(program: &str) -> Command {
+pub(crate) fn in_build_environment(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     // `cargo run` sets these for xtask. The build script of `ring` watches them, so they would invalidate other builds.
     for (name, _) in std::env::vars_os() {

@@ -87,6 +87,7 @@ pub(super) const GROUPS: &[Group] = &[
         "deep-packages",
         &[
             script("packaging", 60, Load(100)),
+            script("dist", 200, HostNetwork).with(python::for_sbom),
             script("containers", 400, HostNetwork),
             script("systemd", 300, HostNetwork),
         ],

@@ -7,7 +7,7 @@ use crate::counts::{self, Counts};
 use crate::sim::{self, Program};
 use crate::stages::{self, Stages, cargo};
 use crate::tiers::{self, Tier};
-use crate::{e2e, python, semver};
+use crate::{dist, e2e, python, semver};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::fs;
@@ -61,6 +61,9 @@ enum Kind {
     /// The seeded bugs that Rust tests detect.
     TestedBugs,
     Fuzz,
+    Install,
+    Emulation,
+    Reproducible,
 }
 
 const SWEEP_TARGETS: &[Target] = &[Target { field: "count", amount: 10_000.0, unit: "seeds" }];
@@ -114,9 +117,18 @@ pub(super) fn long() -> Vec<Piece> {
     ]
 }
 
+/// The tests of what `cargo xtask dist` builds.
+fn release() -> [Piece; 3] {
+    [
+        piece("install", 15, Kind::Install),
+        piece("aarch64", 30, Kind::Emulation),
+        piece("reproducible", 1, Kind::Reproducible),
+    ]
+}
+
 pub(super) fn all() -> Vec<Piece> {
     let ci = [piece("cluster-tier", 25, Kind::ClusterTier), piece("lint", 10, Kind::Lint)];
-    ci.into_iter().chain(deep()).chain(long()).collect()
+    ci.into_iter().chain(deep()).chain(long()).chain(release()).collect()
 }
 
 pub(super) fn named(name: &str) -> Result<Piece> {
@@ -176,6 +188,13 @@ impl Piece {
             Kind::SeededBugs => crate::bugs_hunt().map(drop),
             Kind::TestedBugs => crate::harness("ashlar-bugs", &["--build-tests".to_owned()]),
             Kind::Fuzz => stages::build("ashlar-fuzz"),
+            Kind::Install => {
+                install_packages("release").and_then(|()| dist::build_for_installing())
+            }
+            Kind::Emulation => {
+                install_packages("release").and_then(|()| dist::build_for_emulation())
+            }
+            Kind::Reproducible => install_packages("release").and_then(|()| dist::build_twice()),
         }
     }
 
@@ -209,6 +228,9 @@ impl Piece {
             Kind::SeededBugs => crate::bugs(&[]),
             Kind::TestedBugs => crate::harness("ashlar-bugs", &["--tests".to_owned()]),
             Kind::Fuzz => crate::harness("ashlar-fuzz", &["--seed".to_owned(), seed.to_string()]),
+            Kind::Install => complete(&dist::test_installing()?),
+            Kind::Emulation => dist::test_under_emulation()?.report(),
+            Kind::Reproducible => dist::compare_builds(),
         }
     }
 }
