@@ -19,6 +19,7 @@ use std::time::Duration;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    avoid_oversized_huge_pages();
     let cli = cli::parser::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     match execute(cli) {
         Ok(()) => ExitCode::SUCCESS,
@@ -27,6 +28,14 @@ fn main() -> ExitCode {
             drop(writeln!(std::io::stderr(), "ashlar: {error:#}"));
             ExitCode::FAILURE
         }
+    }
+}
+
+/// With pages of 64 KiB, a transparent huge page has 512 MiB, and the kernel may back the allocator's arenas with them.
+fn avoid_oversized_huge_pages() {
+    #[cfg(target_os = "linux")]
+    if rustix::param::page_size() > 4096 {
+        let _may_be_unsupported = rustix::thread::disable_transparent_huge_pages(true);
     }
 }
 
