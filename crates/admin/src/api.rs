@@ -48,6 +48,14 @@ pub(crate) enum Proof {
     Signature,
     /// The internal port has verified a node's certificate.
     Membership,
+    /// The request has the [`Call`] of which it is a step as an extension.
+    Delegation,
+}
+
+impl std::fmt::Debug for Api {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Api").finish_non_exhaustive()
+    }
 }
 
 impl Api {
@@ -96,6 +104,12 @@ impl Api {
     /// The routes for the internal port. They treat every caller as the cluster's administrator.
     pub fn member_router(&self) -> Router {
         self.router(Proof::Membership)
+    }
+
+    /// A call that the node itself makes, as the cluster's administrator.
+    pub fn own_call(&self) -> Call {
+        let origin = Origin { source: None, is_secure: true, now_ms: self.host.clock.wall_ms() };
+        Call::new(self.clone(), Arc::new(Caller::first_root()), origin, None)
     }
 
     fn router(&self, proof: Proof) -> Router {
@@ -200,6 +214,14 @@ impl Api {
         record.source = origin.source;
         let (caller, is_secure) = match proof {
             Proof::Membership => (Arc::new(Caller::first_root()), true),
+            Proof::Delegation => {
+                let outer = head.extensions.get::<Call>();
+                let outer = outer.ok_or_else(|| ApiError::denied("the request has no caller"))?;
+                (record.source, record.caller) = (outer.source, Some(outer.caller.clone()));
+                record.access_key.clone_from(&outer.access_key);
+                let (caller, origin) = (outer.caller.clone(), Origin { now_ms, ..outer.origin });
+                return Ok(Call::new(self.clone(), caller, origin, outer.access_key.clone()));
+            }
             Proof::Signature => {
                 let caller =
                     authenticate(&*self.identities, head, body, &["s3"], now_ms, record).await;
@@ -216,7 +238,12 @@ impl Api {
         };
         record.caller = Some(caller.clone());
         let caller = Arc::new(caller.for_request(&head.headers, &self.region));
-        Ok(Call::new(caller, Origin { is_secure, ..origin }))
+        Ok(Call::new(
+            self.clone(),
+            caller,
+            Origin { is_secure, ..origin },
+            record.access_key.clone(),
+        ))
     }
 
     pub(crate) fn origin(&self, head: &Parts) -> Origin {

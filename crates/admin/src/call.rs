@@ -1,8 +1,11 @@
 //! The caller of an operation, and its permission checks.
 
-use ashlar_api::ApiError;
+use crate::Api;
+use crate::api::Proof;
 use ashlar_api::iam::MANAGE_ACCOUNTS;
 use ashlar_api::topology::ISSUE_JOIN_TOKEN;
+use ashlar_api::{ApiError, PREFIX, Spec};
+use ashlar_s3::Delegation;
 use ashlar_s3::access::{Caller, Origin};
 use parking_lot::Mutex;
 use std::net::IpAddr;
@@ -20,13 +23,33 @@ pub struct Call {
     /// The values of the global condition keys.
     pub origin: Origin,
     pub(crate) resource: Arc<Mutex<Option<String>>>,
+    pub(crate) access_key: Option<String>,
+    api: Api,
 }
 
 impl Call {
-    pub(crate) fn new(caller: Arc<Caller>, origin: Origin) -> Self {
+    pub(crate) fn new(
+        api: Api,
+        caller: Arc<Caller>,
+        origin: Origin,
+        access_key: Option<String>,
+    ) -> Self {
         let is_secure =
             origin.is_secure || origin.source.is_some_and(|source| source.is_loopback());
-        Self { caller, source: origin.source, is_secure, origin, resource: Arc::default() }
+        let (source, resource) = (origin.source, Arc::default());
+        Self { caller, source, is_secure, origin, resource, access_key, api }
+    }
+
+    /// Runs a POST operation for the same caller, with its own permission check and audit record.
+    pub async fn invoke(&self, spec: &Spec, body: Vec<u8>) -> Result<Vec<u8>, ApiError> {
+        let request = http::Request::post(format!("{PREFIX}{}", spec.path)).extension(self.clone());
+        let (head, ()) = request.body(()).map_err(ApiError::invalid)?.into_parts();
+        self.api.call(head, Ok(body.into()), Proof::Delegation).await
+    }
+
+    /// Lets an S3 request of this process act for the same caller.
+    pub fn delegation(&self) -> Delegation {
+        Delegation::new(Caller::clone(&self.caller), self.origin, self.access_key.clone())
     }
 
     /// Requires that the caller's policies allow `action` on a resource of the caller's account.

@@ -27,6 +27,7 @@ pub use ashlar_types::journal::{ClusterDemand, Demand};
 pub use directory::Directory;
 pub use keyring::{KeyError, MasterKeyStore, extends_keyring, missing_master_key};
 pub use lease::Freshness;
+pub use object_keys::check_key_name;
 pub use operator::RotationError;
 pub use session::{Session, SessionCredentials, Subject};
 pub use update::Changes;

@@ -17,15 +17,21 @@ const VERSIONS_MAX: usize = 5000;
 const NOT_EXPORTED: &str = "server-side encryption is off until the master key has been saved, because losing that \
     key would lose every encrypted object: the administrator must run `ashlar master-key export FILE`";
 
+/// Checks the name of a new key for SSE-KMS.
+pub fn check_key_name(name: &str) -> Result<(), KeyError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
+        return Err(KeyError::Refused(format!(
+            "a key name must have 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' or '.'"
+        )));
+    }
+    Ok(())
+}
+
 impl Auth {
     /// Creates a key for SSE-KMS.
     pub async fn create_named_key(&self, account: &str, name: &str) -> Result<NamedKey, KeyError> {
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-        if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
-            return Err(KeyError::Refused(format!(
-                "a key name must have 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' or '.'"
-            )));
-        }
+        check_key_name(name)?;
         let id = NamedKey::id_of(account, name);
         let key = NamedKey {
             versions: vec![self.new_key_version(&id).await?],

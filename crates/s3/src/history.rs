@@ -46,7 +46,7 @@ pub(crate) fn check_not_empty(headers: &HeaderMap) -> S3Result<()> {
 }
 
 /// The bucket and the snapshot or time in a name of the form `BUCKET--at--WHEN`.
-pub(crate) fn split_name(name: &BucketName) -> Option<(BucketName, &str)> {
+pub fn split_name(name: &BucketName) -> Option<(BucketName, &str)> {
     let (bucket, when) = name.as_str().rsplit_once(SEPARATOR)?;
     Some((BucketName::parse(bucket).ok()?, when))
 }

@@ -12,6 +12,7 @@ pub mod access_log;
 pub mod audit;
 pub mod compat;
 mod config;
+pub mod documents;
 mod event_names;
 pub mod feed;
 pub mod foreign;
@@ -38,7 +39,7 @@ pub use config::{
     WallClock,
 };
 pub use handler::keep_alive::Timer;
-pub use pipeline::{Delivery, S3Service, Summary};
+pub use pipeline::{Delegation, Delivery, S3Service, Summary};
 pub use protocol::domain::normalize_domain;
 pub use protocol::error::{Code, S3Error, S3Result};
 pub use protocol::request::{BodyError, RequestBody};

@@ -4,11 +4,13 @@
 //! whatever happened.
 
 mod browser;
+mod delegation;
 mod delivery;
 mod form;
 mod query_api;
 mod website;
 
+pub use delegation::Delegation;
 pub use delivery::Delivery;
 
 use crate::access::{
@@ -305,6 +307,7 @@ impl S3Service {
                 let answer = api.call(parts, body, origin, request_id, noted.1).await;
                 return Ok(answer.map(|body| Full::new(body).map_err(Into::into).boxed_unsync()));
             }
+            let delegation = parts.extensions.remove::<Delegation>();
             let query = query_of(&parts.uri)?;
             let mut request = Request::parse(parts, query, domains)?;
             let is_exact =
@@ -322,7 +325,10 @@ impl S3Service {
                 record.operation = form::OPERATION;
                 return result;
             }
-            let call = self.authenticate(request, origin, record).await?;
+            let call = match delegation {
+                Some(delegation) => delegation.into_call(request, record),
+                None => self.authenticate(request, origin, record).await?,
+            };
             self.run(call, body, record).await
         })
     }

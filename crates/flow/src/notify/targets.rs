@@ -43,6 +43,14 @@ pub struct Targets {
     pub(super) consumers: Arc<AnswerCache<Vec<ConsumerStatus>>>,
 }
 
+/// A target that has passed all checks, and the one that it replaces.
+struct Prepared {
+    target: Target,
+    secrets: Secrets,
+    old: Option<Target>,
+    added: AddedTarget,
+}
+
 #[derive(Clone)]
 pub(crate) struct LastError {
     text: String,
@@ -84,6 +92,43 @@ impl Targets {
         request: &AddTarget,
         is_operator: bool,
     ) -> Result<AddedTarget, ApiError> {
+        let Prepared { target, secrets, old, added } =
+            self.prepare(name, request, is_operator).await?;
+        Box::pin(store(auth, target, &secrets, old)).await.map_err(api_error)?;
+        Ok(added)
+    }
+
+    /// Makes the checks of [`Self::add`], and stores nothing.
+    pub async fn check(
+        &self,
+        name: &TargetName,
+        request: &AddTarget,
+        is_operator: bool,
+    ) -> Result<(), ApiError> {
+        self.prepare(name, request, is_operator).await.map(drop)
+    }
+
+    /// The request that would add `target` again, with its secrets.
+    pub async fn request_of(&self, target: &Target) -> Result<AddTarget, ApiError> {
+        let secrets = self.open(target).await.map_err(api_error)?;
+        let mut request = AddTarget::default();
+        request.name.clone_from(&target.name);
+        (request.topic, request.ca_pem) = (target.topic.clone(), target.ca_pem.clone());
+        (request.url, request.password) = (Some(Secret(secrets.url)), secrets.password.map(Secret));
+        (request.access_key, request.region) = (secrets.access_key, secrets.region);
+        request.bandwidth_bytes_per_second = secrets.bandwidth;
+        request.signing_secret = secrets.signing_secret.map(Secret);
+        request.client_cert_pem = secrets.client_cert_pem;
+        request.client_key_pem = secrets.client_key_pem.map(Secret);
+        Ok(request)
+    }
+
+    async fn prepare(
+        &self,
+        name: &TargetName,
+        request: &AddTarget,
+        is_operator: bool,
+    ) -> Result<Prepared, ApiError> {
         let mut secrets = secrets_of(request).map_err(invalid)?;
         let directory = self.auth.directory().await.map_err(|failure| api_error(failure.into()))?;
         let old = directory.get::<Target>(&name.to_string()).cloned();
@@ -103,8 +148,7 @@ impl Targets {
         }
         let target =
             self.checked(entity_of(name, request, is_operator), &secrets).await.map_err(invalid)?;
-        Box::pin(store(auth, target, &secrets, old)).await.map_err(api_error)?;
-        Ok(added)
+        Ok(Prepared { target, secrets, old, added })
     }
 
     /// Adds an operator's target, unless it exists with these settings. Returns whether it has stored anything.

@@ -40,6 +40,11 @@ impl Element {
         self.child(name).map(|child| child.content.as_str())
     }
 
+    /// The element's own text, as it stands.
+    pub fn content(&self) -> &str {
+        &self.content
+    }
+
     pub(crate) fn set_text(&mut self, text: &str) {
         text.clone_into(&mut self.content);
     }
