@@ -66,6 +66,13 @@ pub const UPDATE_KEY: Operation<UpdateKey, Key> = Operation::post(
     Scope::Resource,
     "Change an access key's state or expiry",
 );
+/// Replace the secret of an access key. It also needs `iam:CreateAccessKey`.
+pub const SET_KEY_SECRET: Operation<SetKeySecret, Empty> = Operation::post(
+    "/keys/set-secret",
+    "iam:UpdateAccessKey",
+    Scope::Resource,
+    "Replace the secret of an access key",
+);
 /// Delete an access key.
 pub const DELETE_KEY: Operation<DeleteKey, Empty> =
     Operation::post("/keys/delete", "iam:DeleteAccessKey", Scope::Resource, "Delete an access key");
@@ -120,6 +127,13 @@ pub const DETACH_POLICY: Operation<Attachment, Empty> = Operation::post(
     "iam:DetachUserPolicy",
     Scope::Resource,
     "Detach a policy from a user, group or role",
+);
+/// Set or remove an inline policy of a user or group.
+pub const SET_INLINE_POLICY: Operation<SetInlinePolicy, Empty> = Operation::post(
+    "/policies/inline",
+    "iam:PutUserPolicy",
+    Scope::Resource,
+    "Set or remove an inline policy of a user or group",
 );
 /// Explain why a request is allowed or denied.
 pub const EXPLAIN: Operation<Explain, Explanation> = Operation::post(
@@ -373,6 +387,19 @@ pub struct UpdateKey {
     pub expires_ms: Option<u64>,
 }
 
+/// A new secret for an existing access key.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SetKeySecret {
+    /// The account's name or id; by default the caller's.
+    pub account: Option<String>,
+    /// The access key id.
+    pub access_key: String,
+    /// The new secret key.
+    pub secret_key: Secret,
+}
+
 /// The access key to delete.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -456,6 +483,23 @@ pub struct Attachment {
     pub group: Option<String>,
     /// A role name.
     pub role: Option<String>,
+}
+
+/// An inline policy of exactly one of a user and a group.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SetInlinePolicy {
+    /// The account's name or id; by default the caller's.
+    pub account: Option<String>,
+    /// A user name.
+    pub user: Option<String>,
+    /// A group name.
+    pub group: Option<String>,
+    /// The name of the policy.
+    pub name: String,
+    /// The JSON text. Null removes the policy.
+    pub document: Option<String>,
 }
 
 /// A hypothetical request, by exactly one of `user`, `role`, `access_key` and `anonymous`.

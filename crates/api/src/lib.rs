@@ -27,6 +27,7 @@ pub mod lifecycle;
 pub mod losses;
 pub mod metadata;
 pub mod migration;
+pub mod provision;
 pub mod quotas;
 pub mod refused;
 pub mod relay;

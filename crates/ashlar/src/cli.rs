@@ -28,6 +28,7 @@ pub(crate) mod parser;
 mod path;
 mod policy;
 mod prompt;
+mod provision;
 mod range;
 mod recover;
 mod replicas;
@@ -69,6 +70,12 @@ pub(crate) enum Command {
     Server(Box<server::ServerArgs>),
     /// Run a trial cluster on this machine: 3 zones, 6 nodes, 12 disks, 2 gateways.
     Demo(demo::DemoArgs),
+    /// Create and update the buckets, users, keys, policies and targets that a file declares.
+    ///
+    /// It changes only what differs, and deletes no bucket, object, user, key or target. A file with a mistake changes nothing.
+    Apply(provision::ApplyArgs),
+    /// Print the cluster's set-up as a file for `ashlar apply`, without secrets.
+    Export(provision::ExportArgs),
     /// Show health, capacity, fault tolerance, jobs, and problems with their remedies.
     Status(status::StatusArgs),
     /// Show recent S3 requests and errors from all gateways.
@@ -150,6 +157,8 @@ pub(crate) async fn run(command: Command) -> Result<()> {
     match command {
         Command::Server(args) => server::run(host, *args).await,
         Command::Demo(args) => demo::run(host, args).await,
+        Command::Apply(args) => provision::apply(host, args).await,
+        Command::Export(args) => provision::export(host, args).await,
         Command::Status(args) => status::run(host, args).await,
         Command::Completions { shell } => completions(shell),
         Command::Trace(args) => trace::run(host, args).await,

@@ -13,9 +13,9 @@ mod enrolment;
 mod internal_port;
 mod listeners;
 mod metadata_disks;
-mod minio_targets;
 mod outbound;
 mod parts;
+pub(crate) mod provision;
 mod s3_port;
 mod setup;
 mod sign_on;
@@ -28,6 +28,7 @@ use crate::config::NodeConfig;
 use crate::copies::Copies;
 use crate::external_key;
 use crate::identity::{Identity, NodeDir, RootKey};
+use crate::provision::SetUp;
 use crate::usage::UsageReporter;
 use anyhow::{Result, bail};
 use ashlar_admin::Readiness;
@@ -72,6 +73,7 @@ pub struct RunningNode {
     client: Client,
     auth: Auth,
     backend: Option<Arc<dyn Backend>>,
+    _gateway: Arc<ashlar_gateway::Gateway>,
     s3_tls: Option<ReloadableTls>,
     keep_alive: ashlar_gateway::KeepAlive,
     access_logs: Option<AccessLogs>,
@@ -96,15 +98,25 @@ impl RunningNode {
     ///
     /// Boxed: a whole node is compiled in this crate, and not again in each program that starts one.
     pub fn start(host: Host, config: NodeConfig) -> BoxFuture<'static, Result<Self>> {
-        Box::pin(Self::open(host, config, None, None))
+        Box::pin(Self::open(host, config, None, None, Vec::new()))
     }
 
     /// Starts a node as `ashlar server` does. In addition to [`RunningNode::start`], it enforces `policy`, keeps the
     /// identity and metadata on several disks, and considers disks when it chooses the default profile.
     pub fn start_server(
+        host: Host,
+        config: NodeConfig,
+        policy: Bootstrap,
+    ) -> futures::future::LocalBoxFuture<'static, Result<Self>> {
+        Self::start_provisioned(host, config, policy, Vec::new())
+    }
+
+    /// Like [`RunningNode::start_server`]. The node also applies `set_ups` in order, and its readiness waits for them.
+    pub fn start_provisioned(
         mut host: Host,
         mut config: NodeConfig,
         policy: Bootstrap,
+        set_ups: Vec<SetUp>,
     ) -> futures::future::LocalBoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             config.check()?;
@@ -114,7 +126,7 @@ impl RunningNode {
                 false => None,
             };
             bootstrap::enforce(&host, &config, policy).await?;
-            Box::pin(Self::open(host, config, Some(policy), copies)).await
+            Box::pin(Self::open(host, config, Some(policy), copies, set_ups)).await
         })
     }
 
@@ -124,6 +136,7 @@ impl RunningNode {
         config: NodeConfig,
         policy: Option<Bootstrap>,
         copies: Option<Arc<Copies>>,
+        set_ups: Vec<SetUp>,
     ) -> Result<Self> {
         let (is_server, policy) = (policy.is_some(), policy.unwrap_or(Bootstrap::IfNew));
         let sign_on = sign_on::providers(&host, &config)?;
@@ -131,14 +144,16 @@ impl RunningNode {
             Box::pin(Setup::prepare(host, config, policy, copies)).await?;
         let storage = Box::pin(Storage::start(&setup)).await?;
         let parts = Parts::new(setup, storage, conversion);
+        let pending = is_server.then(|| provision::prepare(&parts, set_ups));
         let mut runner = background::runner(&parts);
         background::monitor_external_key(&mut runner, &parts.services);
         internal_port::start(&mut runner, &parts, internal);
         background::start(&mut runner, &parts, is_server)?;
-        if is_server {
-            minio_targets::start(&mut runner, &parts.services);
-        }
         let mut s3 = s3_port::start(&mut runner, &parts, sign_on.clone()).await?;
+        parts.services.gateway.get_or_init(|| Arc::downgrade(&s3.gateway));
+        if let Some(pending) = pending {
+            pending.start(&mut runner);
+        }
         admin_port::start(&mut runner, &parts, s3.local.take(), s3.tls.clone(), sign_on).await?;
         Ok(Self::new(parts, s3, runner))
     }
@@ -157,6 +172,7 @@ impl RunningNode {
             client: storage.client,
             auth: services.auth.clone(),
             backend: s3.backend,
+            _gateway: s3.gateway,
             s3_tls: s3.tls,
             keep_alive: s3.keep_alive,
             access_logs: s3.access_logs,

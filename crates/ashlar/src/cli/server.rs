@@ -6,6 +6,7 @@ mod minio;
 mod runtime;
 
 use crate::cli::external_key::{self, ExternalKeyArgs};
+use crate::cli::provision;
 use crate::cli::signal::stop_signal;
 use crate::logging::announce;
 use crate::{ownership, permissions};
@@ -17,12 +18,13 @@ use ashlar::node::bootstrap::{self, Bootstrap};
 use ashlar::process;
 use ashlar_host::{Host, TaskKind};
 use ashlar_server::fence::Fence;
+use ashlar_server::provision::{DEFAULT_BUCKETS, SetUp};
 use ashlar_types::ClusterId;
 use clap::Args;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -59,6 +61,9 @@ pub(crate) struct ServerArgs {
     /// File with a join token from `ashlar token`.
     #[arg(long)]
     pub(crate) token_file: Option<PathBuf>,
+    /// Apply this set-up file at every start, as `ashlar apply` does. Readiness waits for it.
+    #[arg(long, env = "ASHLAR_PROVISION", value_name = "FILE")]
+    pub(crate) provision: Option<PathBuf>,
     /// Append a JSON line for each request to this file.
     #[arg(long, env = "ASHLAR_AUDIT_LOG", value_name = "FILE")]
     pub(crate) audit_log: Option<PathBuf>,
@@ -141,6 +146,7 @@ pub(crate) async fn run(host: Host, args: ServerArgs) -> Result<()> {
     // With a configuration file, standard output is usually a service log.
     let show_secret = args.config.is_none();
     minio::warn_of_ignored_variables();
+    let set_ups = set_ups(&host, args.provision.as_deref())?;
     let mut config = server_config(&host, args)?;
     if init {
         return initialise(&host, &config, show_secret).await;
@@ -169,11 +175,28 @@ pub(crate) async fn run(host: Host, args: ServerArgs) -> Result<()> {
         configured,
         dirs,
         policy,
+        set_ups,
         show_secret,
         stop,
         hangups,
     };
     Box::pin(server.supervise()).await
+}
+
+/// The set-up file, then the buckets of `MINIO_DEFAULT_BUCKETS`.
+fn set_ups(host: &Host, file: Option<&Path>) -> Result<Vec<SetUp>> {
+    let read = |path| provision::read(&paths::expand_one(&*host.disk, path)?);
+    let file = match file.map(read).transpose() {
+        // A node that restarts itself after a disk failure must come back, whatever has become of the file.
+        Err(error) if std::env::var_os(ADDED_DISKS).is_some() => {
+            tracing::warn!("restarting without the set-up: {error:#}");
+            return Ok(Vec::new());
+        }
+        file => file?.map(|(set_up, _)| set_up),
+    };
+    let list = std::env::var_os(DEFAULT_BUCKETS).unwrap_or_default();
+    let buckets = SetUp::default_buckets(&list.to_string_lossy(), file.as_ref())?;
+    Ok(file.into_iter().chain(buckets).collect())
 }
 
 /// The state that outlasts a run of the node.
@@ -188,6 +211,7 @@ struct Server {
     /// Every directory that a run has used.
     dirs: Vec<PathBuf>,
     policy: Bootstrap,
+    set_ups: Vec<SetUp>,
     show_secret: bool,
     stop: LocalBoxFuture<'static, Result<()>>,
     hangups: Signal,
@@ -239,7 +263,7 @@ impl Server {
             stopped = &mut self.stop => return stopped.map(|()| End::Stopped),
             // The start may be waiting for the disk that has just recovered.
             () = self.fence.until_idle(), if has_hung_disk => return Ok(End::Restart(DISK_TIMEOUT, None)),
-            started = start(&host, &mut self.config, self.policy) => started,
+            started = start(&host, &mut self.config, self.policy, self.set_ups.clone()) => started,
         };
         let node = match started {
             Err(error) if has_hung_disk => {
@@ -266,7 +290,7 @@ impl Server {
                 None
             }
             () = hung => node.failure(),
-            why = until_failed(&host, &node, &self.config) => Some(why),
+            why = until_failed(&node, &self.config) => Some(why),
             () = node.until_directory_lost() => node.failure().or_else(|| Some("the metadata has been moved or repaired".to_owned())),
             () = certificate.run(&node, &mut self.hangups) => None,
         };
@@ -317,9 +341,15 @@ impl Server {
 }
 
 /// Files that this user cannot open look missing, so a failure is explained by their permissions first.
-async fn start(host: &Host, config: &mut NodeConfig, policy: Bootstrap) -> Result<RunningNode> {
+async fn start(
+    host: &Host,
+    config: &mut NodeConfig,
+    policy: Bootstrap,
+    set_ups: Vec<SetUp>,
+) -> Result<RunningNode> {
     ashlar_server::external_key::unlock(host, config).await?;
-    let started = RunningNode::start_server(host.clone(), config.clone(), policy).await;
+    let started =
+        RunningNode::start_provisioned(host.clone(), config.clone(), policy, set_ups).await;
     if let Err(error) = &started
         && let Err(denied) = ownership::check_access(host, config).await
     {
@@ -369,11 +399,10 @@ fn announce_root_key(new_key: Option<&RootKey>, config: &NodeConfig, show_secret
 }
 
 /// Announces readiness, then waits for a fatal failure and returns its cause.
-async fn until_failed(host: &Host, node: &RunningNode, config: &NodeConfig) -> String {
+async fn until_failed(node: &RunningNode, config: &NodeConfig) -> String {
     if let Err(why) = node.ready().await {
         return why.to_string();
     }
-    minio::create_buckets(host, node, config).await;
     announce(&format!("ashlar is ready: {}", node.describe()));
     if let Some(storage) = node.describe_storage().await {
         announce(&storage);

@@ -86,6 +86,14 @@ impl<'a> Transaction<'a> {
         Ok(key)
     }
 
+    /// Gives the existing key `new.id` the secret of `new`. That amounts to creating a key.
+    pub fn replace_secret(&mut self, user: Option<&str>, new: &AccessKey) -> Result<()> {
+        self.key("CreateAccessKey", user, &new.id)?;
+        let old = self.key("UpdateAccessKey", user, &new.id)?;
+        self.save(AccessKey { sealed_secret: new.sealed_secret.clone(), ..old.clone() });
+        Ok(())
+    }
+
     /// Deletes a key.
     pub fn delete_key(&mut self, user: Option<&str>, id: &str) -> Result<()> {
         self.key("DeleteAccessKey", user, id)?;

@@ -18,10 +18,7 @@ impl<'a> Transaction<'a> {
         if self.key_user(name) != Some(name) {
             return self.add_key(Some(name), key).map(drop);
         }
-        self.key("CreateAccessKey", Some(name), name)?;
-        let old = self.key("UpdateAccessKey", Some(name), name)?;
-        self.save(AccessKey { sealed_secret: key.sealed_secret.clone(), ..old.clone() });
-        Ok(())
+        self.replace_secret(Some(name), key)
     }
 
     /// Gives a service account to a user, or else to the caller. The ids in `details` are ignored.

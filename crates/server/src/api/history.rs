@@ -15,7 +15,7 @@ use crate::api::services::{Routes, Services};
 use access::{failed, history_bucket};
 use ashlar_admin::Call;
 use ashlar_api::history::{
-    self as api, HistoryInfo, ScheduleInfo, SelectSnapshot, SetSchedule, SetWindow, SnapshotInfo,
+    self as api, HistoryInfo, SelectSnapshot, SetSchedule, SetWindow, SnapshotInfo,
 };
 use ashlar_api::{ApiError, Empty};
 use ashlar_client::Failure;
@@ -94,10 +94,7 @@ async fn set_window(
     request: SetWindow,
 ) -> Result<HistoryInfo, ApiError> {
     let bucket = history_bucket(&services, &call, &request.bucket, MANAGE).await?.bucket;
-    if request.keep_seconds > KEEP_SECONDS_MAX {
-        return Err(ApiError::invalid("a history can be kept for at most ten years"));
-    }
-    let keep_ms = request.keep_seconds * 1000;
+    let keep_ms = keep_ms(request.keep_seconds)?;
     let history = update(&services, &bucket, |history| {
         if keep_ms < history.keep_ms {
             if history.running_restore().is_some_and(|it| matches!(it.source, Point::Time(_))) {
@@ -119,6 +116,13 @@ async fn set_window(
         Ok(None)
     });
     describe_changed(&services, &bucket, &history.await?).await
+}
+
+pub(crate) fn keep_ms(keep_seconds: u64) -> Result<u64, ApiError> {
+    if keep_seconds > KEEP_SECONDS_MAX {
+        return Err(ApiError::invalid("a history can be kept for at most ten years"));
+    }
+    Ok(keep_seconds * 1000)
 }
 
 async fn create_snapshot(
@@ -183,7 +187,7 @@ async fn set_schedule(
     request: SetSchedule,
 ) -> Result<HistoryInfo, ApiError> {
     let bucket = history_bucket(&services, &call, &request.bucket, MANAGE).await?.bucket;
-    let schedule = request.schedule.as_ref().map(parse_schedule).transpose()?;
+    let schedule = request.schedule.map(|it| schedule_of(it.every_seconds, it.keep)).transpose()?;
     let history = update(&services, &bucket, |history| {
         let taken = history.complete().filter(|it| it.origin == Origin::Schedule).count();
         let surplus = schedule.map_or(0, |schedule| taken.saturating_sub(schedule.keep));
@@ -198,9 +202,7 @@ async fn set_schedule(
     describe_changed(&services, &bucket, &history.await?).await
 }
 
-fn parse_schedule(
-    &ScheduleInfo { every_seconds, keep, .. }: &ScheduleInfo,
-) -> Result<Schedule, ApiError> {
+pub(crate) fn schedule_of(every_seconds: u64, keep: usize) -> Result<Schedule, ApiError> {
     if !(60..=YEAR_SECONDS).contains(&every_seconds) {
         return Err(ApiError::invalid(
             "the interval of a schedule must be from one minute to one year",

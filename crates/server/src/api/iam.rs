@@ -1,7 +1,7 @@
 //! Accounts, users, keys and policies. `ashlar-iam` authorises and validates each operation.
 
 mod accounts;
-pub(super) mod actor;
+pub(crate) mod actor;
 mod explain;
 mod groups;
 mod keys;
@@ -24,6 +24,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(&api::LIST_KEYS, keys::list);
     routes.add(&api::CREATE_KEY, keys::create);
     routes.add(&api::UPDATE_KEY, keys::update);
+    routes.add(&api::SET_KEY_SECRET, keys::set_secret);
     routes.add(&api::DELETE_KEY, keys::delete);
     routes.add(&api::REVOKE_SESSIONS, keys::revoke_sessions);
     routes.add(&api::LIST_POLICIES, policies::list);
@@ -33,5 +34,6 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(&api::DELETE_POLICY, policies::delete);
     routes.add(&api::ATTACH_POLICY, policies::set_attached::<true>);
     routes.add(&api::DETACH_POLICY, policies::set_attached::<false>);
+    routes.add(&api::SET_INLINE_POLICY, policies::set_inline);
     routes.add(&api::EXPLAIN, explain::explain);
 }

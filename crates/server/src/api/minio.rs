@@ -13,6 +13,7 @@ use ashlar_minio::admin::{AdminService, Cluster, Probe};
 use ashlar_types::BucketName;
 use async_trait::async_trait;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
 
@@ -84,9 +85,10 @@ impl LocalNode {
 #[async_trait]
 impl Cluster for LocalNode {
     async fn passes(&self, probe: Probe) -> bool {
-        let Services { readiness, auth, .. } = &*self.services;
+        let Services { readiness, auth, is_setting_up, .. } = &*self.services;
         match probe {
-            Probe::Live => true,
+            // Compose files use this check to start applications, which expect their buckets.
+            Probe::Live => !is_setting_up.load(Ordering::Acquire),
             Probe::Quorum => {
                 readiness.serves()
                     && readiness.outage().is_none()

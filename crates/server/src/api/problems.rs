@@ -287,6 +287,9 @@ fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
     }
     let describe = |(text, names): (&str, Vec<&str>)| {
         let remedy = match text.split(':').next() {
+            Some(crate::node::provision::CONDITION) => {
+                "correct the file and restart the node, or change the cluster; the node keeps trying"
+            }
             Some("external key") => {
                 "restore the key file or the access to Vault, and keep the node running until then"
             }

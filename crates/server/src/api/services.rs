@@ -29,6 +29,9 @@ pub(crate) struct Services {
     pub(crate) leading: Option<ashlar_control::worker::leading::Leading>,
     pub(crate) auditor: Arc<Auditor>,
     pub(crate) readiness: Readiness,
+    /// Whether a declared set-up still keeps the node unready.
+    pub(crate) is_setting_up: std::sync::atomic::AtomicBool,
+    pub(crate) gateway: crate::provision::Gateway,
     pub(crate) usage: crate::usage::UsageReporter,
     pub(crate) led_usage: tokio::sync::Mutex<super::range_usage::LedUsage>,
     pub(crate) last_count: parking_lot::Mutex<super::usage_totals::LastCount>,

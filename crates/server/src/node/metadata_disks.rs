@@ -288,7 +288,8 @@ impl MetadataDisks {
     }
 
     fn is_ready(&self) -> bool {
-        self.readiness.is_ready() && self.meta.as_ref().is_none_or(|meta| meta.damaged().is_empty())
+        self.readiness.is_ready_except(super::provision::CONDITION)
+            && self.meta.as_ref().is_none_or(|meta| meta.damaged().is_empty())
     }
 
     /// Whether every range can do without this node; `None` if that is not known yet.

@@ -99,6 +99,8 @@ impl Parts {
             auditor,
             operator,
             readiness: Readiness::default(),
+            is_setting_up: false.into(),
+            gateway: Default::default(),
             usage: UsageReporter::new(&auth, node, enrolled.identity.incarnation),
             data: data.clone(),
             traffic: Traffic::default(),

@@ -31,9 +31,9 @@ use std::time::Duration;
 /// The longest interval between writes of access logs.
 const LOG_SECONDS_MAX: u64 = 86_400;
 
-/// Empty on a node that is not a gateway.
-#[derive(Default)]
 pub(super) struct S3Port {
+    /// Every node has one, for its own requests. The other fields are empty on a node that is not a gateway.
+    pub(super) gateway: Arc<Gateway>,
     pub(super) backend: Option<Arc<dyn Backend>>,
     pub(super) tls: Option<ReloadableTls>,
     pub(super) keep_alive: KeepAlive,
@@ -48,10 +48,18 @@ pub(super) async fn start(
 ) -> Result<S3Port> {
     let Services { host, config, auth, usage, .. } = &*parts.services;
     if !config.has(Role::Gateway) {
+        let (gateway, keep_alive) = (Arc::new(gateway(parts, sign_on)?), KeepAlive::default());
         if config.has(Role::Meta) {
-            start_transfers(runner, parts, &gateway(parts, sign_on)?);
+            start_transfers(runner, parts, &gateway);
         }
-        return Ok(S3Port::default());
+        return Ok(S3Port {
+            gateway,
+            backend: None,
+            tls: None,
+            keep_alive,
+            local: None,
+            access_logs: None,
+        });
     }
     let tls = gateway_tls(host, config)?.as_ref().map(ReloadableTls::new).transpose()?;
     let listener = listen(host, "S3", &config.s3.listen).await?;
@@ -72,9 +80,17 @@ pub(super) async fn start(
     runner.spawn("preload buckets", auth.clone().preload());
     let backend = Some(Arc::clone(gateway.backend()));
     let keep_alive = gateway.keep_alive();
-    let serving = ashlar_gateway::serve_reloadable(host.clone(), listener, tls.clone(), gateway);
+    let serving =
+        ashlar_gateway::serve_reloadable(host.clone(), listener, tls.clone(), gateway.clone());
     runner.spawn_graceful("S3 port", serving);
-    Ok(S3Port { backend, tls, keep_alive, local, access_logs: Some(logs) })
+    Ok(S3Port {
+        gateway: Arc::new(gateway),
+        backend,
+        tls,
+        keep_alive,
+        local,
+        access_logs: Some(logs),
+    })
 }
 
 fn gateway(Parts { setup, services, .. }: &Parts, sign_on: Arc<SignOn>) -> Result<Gateway> {

@@ -113,6 +113,7 @@ impl From<JoinArgs> for ServerArgs {
             token_file,
             listen: None,
             admin_listen: None,
+            provision: None,
             audit_log: None,
             orphans_max: None,
             otlp_endpoint: None,

@@ -3,7 +3,7 @@
 use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Run a cluster", &["server", "demo", "token", "node", "disk"]),
+    ("Run a cluster", &["server", "demo", "token", "node", "disk", "apply", "export"]),
     ("Monitor", &["status", "trace", "job"]),
     (
         "Buckets and objects",

@@ -3,13 +3,9 @@
 use anyhow::{Result, bail};
 use ashlar::config::NodeConfig;
 use ashlar::identity::RootKey;
-use ashlar::node::RunningNode;
-use ashlar_host::Host;
 use ashlar_s3::normalize_domain;
-use ashlar_types::BucketName;
-use ashlar_types::identity::FIRST_ACCOUNT;
+use ashlar_server::provision::DEFAULT_BUCKETS;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 
 const DOMAIN: &str = "MINIO_DOMAIN";
 const SERVER_URL: &str = "MINIO_SERVER_URL";
@@ -71,32 +67,12 @@ pub(super) fn warn_of_ignored_variables() {
     let used = [&RootKey::variables()[..], &[DOMAIN, SERVER_URL, METRICS_AUTH][..]].concat();
     let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
     // The node reports on these itself.
-    let names = names.filter(|name| !name.starts_with("MINIO_NOTIFY_"));
+    let names = names.filter(|name| !name.starts_with("MINIO_NOTIFY_") && name != DEFAULT_BUCKETS);
     for name in names.filter(|name| name.starts_with("MINIO_")).collect::<BTreeSet<_>>() {
         if !used.contains(&name.strip_suffix("_FILE").unwrap_or(&name)) {
             let hint = HINTS.iter().find(|(prefix, _)| name.starts_with(prefix));
             let hint = hint.map(|(_, hint)| format!("; {hint}")).unwrap_or_default();
             tracing::warn!("{} is ignored{hint}", name.escape_debug());
-        }
-    }
-}
-
-/// Scripts create MinIO's buckets with `mkdir /data/NAME`. Does the same for the empty directories beside the node
-/// directory, if this start has taken the root key from MinIO's variables.
-pub(super) async fn create_buckets(host: &Host, node: &RunningNode, config: &NodeConfig) {
-    let is_new = node.new_root_key().is_some()
-        && RootKey::variables()[0].starts_with("MINIO_")
-        && matches!(RootKey::from_env(), Ok(Some(_)));
-    let is_data = |dir: &&Path| config.data.disks.contains(&dir.join("disk"));
-    let Some(data) = config.dir.parent().filter(|dir| is_new && is_data(dir)) else { return };
-    let is_empty = |dir: &PathBuf| host.disk.list(dir).is_ok_and(|entries| entries.is_empty());
-    let dirs = host.disk.list(data).unwrap_or_default().into_iter().filter(is_empty);
-    for name in dirs.filter_map(|dir| BucketName::parse(dir.file_name()?.to_str()?).ok()) {
-        match Box::pin(node.client().create_bucket(&name, FIRST_ACCOUNT)).await {
-            Ok(_) => {
-                tracing::info!("created the bucket {name} for the empty directory of that name");
-            }
-            Err(error) => tracing::warn!("cannot create the bucket {name}: {error}"),
         }
     }
 }

@@ -85,6 +85,18 @@ pub(super) async fn update(
     updated.await.map_err(rejected)
 }
 
+pub(super) async fn set_secret(
+    services: Arc<Services>,
+    call: Call,
+    api::SetKeySecret { account, access_key, secret_key, .. }: api::SetKeySecret,
+) -> Reply<Empty> {
+    let actor = actor(&services, &call, account.as_deref(), &access_key).await?;
+    let (key, _) =
+        seal(&actor, Some(&api::KeyPair { access_key, secret_key })).await.map_err(rejected)?;
+    actor.write(|tx| tx.replace_secret(tx.key_user(&key.id), &key)).await.map_err(rejected)?;
+    Ok(Empty {})
+}
+
 pub(super) async fn delete(
     services: Arc<Services>,
     call: Call,

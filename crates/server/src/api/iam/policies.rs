@@ -100,6 +100,34 @@ async fn change<T: Holder>(
     Ok(Empty {})
 }
 
+pub(super) async fn set_inline(
+    services: Arc<Services>,
+    call: Call,
+    request: api::SetInlinePolicy,
+) -> Reply<Empty> {
+    match (&request.user, &request.group) {
+        (Some(name), None) => change_inline::<User>(&services, &call, &request, name).await,
+        (None, Some(name)) => change_inline::<Group>(&services, &call, &request, name).await,
+        _ => Err(ApiError::invalid("give exactly one of user and group")),
+    }
+}
+
+async fn change_inline<T: Holder>(
+    services: &Services,
+    call: &Call,
+    api::SetInlinePolicy { account, name, document, .. }: &api::SetInlinePolicy,
+    holder: &str,
+) -> Reply<Empty> {
+    let target = format!("{}/{holder} policy/{name}", T::LABEL);
+    let actor = actor(services, call, account.as_deref(), &target).await?;
+    let changed = actor.write(|tx| match document {
+        Some(document) => tx.put_inline::<T>(holder, name, document),
+        None => tx.delete_inline::<T>(holder, name),
+    });
+    changed.await.map_err(rejected)?;
+    Ok(Empty {})
+}
+
 pub(super) fn view(tx: &Transaction<'_>, policy: &ManagedPolicy) -> api::Policy {
     api::Policy {
         name: policy.name.clone(),
