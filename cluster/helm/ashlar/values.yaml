@@ -1,4 +1,4 @@
-# Required: an image built from cluster/docker/Dockerfile, with its tag.
+# Required: the image, with its tag. See docs/deploy/containers.md.
 image: ""
 imagePullSecrets: []
 # Required: a Secret with the keys cluster-secret, root-access-key and root-secret-key.
@@ -9,6 +9,12 @@ tlsSecret: ""
 masterKeySecret: ""
 # Optional: the URL of a Vault transit key. masterKeySecret then has the entries token and ca.crt.
 vaultKey: ""
+
+# Buckets, users, keys, policies and targets to create and update: a set-up file in YAML, or its TOML as a string.
+# A change restarts the pods one at a time. See docs/deploy/provision.md.
+provision: {}
+# The existing Secrets to which `provision` refers, as in `secret_key: {file: /provision-secrets/SECRET/ENTRY}`.
+provisionSecrets: []
 
 # Before lowering this, remove the last nodes with `ashlar node remove`.
 replicas: 4

@@ -1,6 +1,13 @@
 {{- $disks := until (int .Values.disks.count) }}
 {{- /* `helm upgrade --reuse-values` omits the values that the installed chart lacked. */}}
 {{- $stopWait := int (hasKey .Values "stopWaitSeconds" | ternary .Values.stopWaitSeconds 300) }}
+{{- $provision := include "ashlar.provision" . }}
+{{- $provisionSecrets := ternary (.Values.provisionSecrets | default list | uniq) list (ne $provision "") }}
+{{- $annotations := deepCopy (.Values.podAnnotations | default dict) }}
+{{- if $provision }}
+{{- /* The server reads the file when it starts, so a change must replace the pods. */}}
+{{- $_ := set $annotations "checksum/provision" (sha256sum $provision) }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,7 +24,7 @@ spec:
   template:
     metadata:
       labels: {{ include "ashlar.labels" . }}
-      annotations: {{ toJson .Values.podAnnotations }}
+      annotations: {{ toJson $annotations }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -42,7 +49,7 @@ spec:
       {{- end }}
       containers:
         - name: ashlar
-          image: {{ required "set image to an image built from cluster/docker/Dockerfile" .Values.image | quote }}
+          image: {{ required "set image; see docs/deploy/containers.md" .Values.image | quote }}
           {{- if .Values.maintenance }}
           command: [sh, -c, "trap exit TERM; sleep infinity & wait"]
           {{- else }}
@@ -58,6 +65,9 @@ spec:
             {{- if .Values.tlsSecret }}
             - --tls-cert=/tls/tls.crt
             - --tls-key=/tls/tls.key
+            {{- end }}
+            {{- if $provision }}
+            - --provision=/provision/setup.toml
             {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
@@ -121,6 +131,12 @@ spec:
             {{- if .Values.tlsSecret }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
+            {{- if $provision }}
+            - {name: provision, mountPath: /provision, readOnly: true}
+            {{- end }}
+            {{- range $index, $name := $provisionSecrets }}
+            - {name: provision-secret-{{ $index }}, mountPath: {{ printf "/provision-secrets/%s" $name | quote }}, readOnly: true}
+            {{- end }}
             {{- range $disks }}
             - {name: disk{{ add1 . }}, mountPath: /data/disk{{ add1 . }}}
             {{- end }}
@@ -139,6 +155,12 @@ spec:
         - name: tls
           secret:
             secretName: {{ quote . }}
+        {{- end }}
+        {{- if $provision }}
+        - {name: provision, configMap: {name: {{ .Release.Name }}-provision}}
+        {{- end }}
+        {{- range $index, $name := $provisionSecrets }}
+        - {name: provision-secret-{{ $index }}, secret: {secretName: {{ quote $name }}}}
         {{- end }}
   volumeClaimTemplates:
     {{- range $disks }}
