@@ -87,6 +87,8 @@ pub(super) const GROUPS: &[Group] = &[
         "deep-packages",
         &[
             script("packaging", 60, Load(100)),
+            script("provision-chart", 15, Load(40)),
+            script("provision-clusters", 60, Load(60)),
             script("dist", 200, HostNetwork).with(python::for_sbom),
             script("containers", 400, HostNetwork),
             script("systemd", 300, HostNetwork),
@@ -148,6 +150,7 @@ const CLUSTER: &[Suite] = &[
     script("minio-settings", 15, Load(30)),
     script("notifications", 60, Load(60)),
     script("policies", 20, Load(40)),
+    script("provision", 60, Load(80)),
     script("quotas", 30, Load(20)),
     script("replication", 60, Load(80)),
     script("replication-faults", 50, Load(90)),

@@ -1,0 +1,61 @@
+"""`server --provision` at a secondary site, after a restore, and on nodes with one role: test_provision_clusters.py BINARY [WORD]."""
+
+import shutil
+
+from deployment import main
+from launcher import ASHLAR, ENV, KEYS, run, site, wait
+from suite import CHECKS, check, equal
+from test_provision import SECRETS, SMALL, apply, buckets, changes, health, write
+
+CHECKS.clear()  # Importing test_provision has registered its checks.
+
+
+@check
+def a_secondary_site_skips_the_file(new):
+    primary, secondary = new().start(), new().start()
+    changes(primary.ready(), SMALL)
+    urls = f"http://{secondary.ready().public}", "--own-url", f"http://{primary.public}", "--allow-http"
+    peer = {"ASHLAR_PEER_SECRET_KEY": KEYS["ASHLAR_ROOT_SECRET_KEY"]}
+    run(ASHLAR, "site", "pair", *urls, "--peer-access-key", "admin", "--member", primary.disks, env=ENV | peer)
+    wait("the copy", lambda: buckets(secondary.s3))
+    assert "secondary site" in apply(secondary, "[buckets.own]").stderr
+    secondary.stop()
+    secondary.start("--provision", write(secondary, "[buckets.own]")).ready().says("is skipped")
+    equal((buckets(secondary.s3), health(secondary)["remarks"]), (["photos"], []))
+    exported = primary.ask("export")
+    assert "Not exported: the pairing" in exported
+    equal(changes(primary, exported), [])
+
+
+@check
+def a_restored_cluster_serves_and_applies_the_file_once_confirmed(new):
+    node = new()
+    node.start("--provision", write(node, SMALL), **SECRETS).ready()
+    node.ask("backup", "save", node.dir / "backup")
+    node.stop()
+    shutil.move(node.dir / "d1/node/meta", node.dir / "meta.old")
+    node.ask("backup", "restore", node.dir / "backup")
+    node.start("--provision", write(node, SMALL + "[buckets.added]"), **SECRETS).ready()
+    assert any(remark.startswith("set-up") and "confirm-restore" in remark for remark in health(node)["remarks"]), health(node)
+    equal(buckets(node.s3), ["photos"])
+    node.ask("cluster", "confirm-restore")
+    node.says("setup.toml was applied")
+    equal(buckets(node.s3), ["added", "photos"])
+
+
+@check
+def a_node_with_any_role_applies_the_file(new):
+    first = new().start().ready()
+    for role in "gateway", "data":
+        node = new()
+        disks = f'data.disks = ["{node.dir}/disk"]' if role == "data" else ""
+        (node.dir / "node.toml").write_text(f'dir = "{node.dir}/node"\nroles = ["{role}"]\n{disks}')
+        (node.dir / "token").write_text(first.token())
+        file = write(node, f"[buckets.{role}]\ntags.role = '{role}'")
+        node.start("--config", "node.toml", "--join", first.internal, "--token-file", "token", "--provision", file)
+        wait("readiness", node.is_ready)
+        equal(first.s3.get_bucket_tagging(Bucket=role)["TagSet"], [{"Key": "role", "Value": role}])
+
+
+if __name__ == "__main__":
+    main(site)
