@@ -15,7 +15,6 @@ pub mod node;
 pub mod operator;
 mod peers;
 mod periodic;
-pub mod provision;
 mod recovery;
 mod sealed;
 mod usage;

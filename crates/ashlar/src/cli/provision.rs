@@ -8,7 +8,7 @@ use ashlar_api::iam::Secret;
 use ashlar_api::provision::{APPLY, Apply, Change, EXPORT};
 use ashlar_api::{ApiError, Empty};
 use ashlar_host::Host;
-use ashlar_server::provision::{BYTES_MAX, Reference, SetUp};
+use ashlar_server::api::provision::{BYTES_MAX, Reference, SetUp};
 use clap::Args;
 use std::env::VarError;
 use std::io::Write;

@@ -118,7 +118,7 @@ async fn set_window(
     describe_changed(&services, &bucket, &history.await?).await
 }
 
-pub(crate) fn keep_ms(keep_seconds: u64) -> Result<u64, ApiError> {
+pub(super) fn keep_ms(keep_seconds: u64) -> Result<u64, ApiError> {
     if keep_seconds > KEEP_SECONDS_MAX {
         return Err(ApiError::invalid("a history can be kept for at most ten years"));
     }
@@ -202,7 +202,7 @@ async fn set_schedule(
     describe_changed(&services, &bucket, &history.await?).await
 }
 
-pub(crate) fn schedule_of(every_seconds: u64, keep: usize) -> Result<Schedule, ApiError> {
+pub(super) fn schedule_of(every_seconds: u64, keep: usize) -> Result<Schedule, ApiError> {
     if !(60..=YEAR_SECONDS).contains(&every_seconds) {
         return Err(ApiError::invalid(
             "the interval of a schedule must be from one minute to one year",

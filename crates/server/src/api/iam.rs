@@ -1,7 +1,7 @@
 //! Accounts, users, keys and policies. `ashlar-iam` authorises and validates each operation.
 
 mod accounts;
-pub(crate) mod actor;
+pub(super) mod actor;
 mod explain;
 mod groups;
 mod keys;

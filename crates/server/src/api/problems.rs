@@ -287,7 +287,7 @@ fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
     }
     let describe = |(text, names): (&str, Vec<&str>)| {
         let remedy = match text.split(':').next() {
-            Some(crate::node::provision::CONDITION) => {
+            Some("set-up") => {
                 "correct the file and restart the node, or change the cluster; the node keeps trying"
             }
             Some("external key") => {

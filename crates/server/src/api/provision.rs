@@ -1,23 +1,94 @@
-//! Applies and exports set-up files.
+//! Set-up files, which declare buckets, identities and targets. See `docs/deploy/provision.md`.
+//!
+//! ```text
+//! text ─ syntax ─ declaration ─ plan ─ execute ─ admin and S3 operations
+//!                  references    state ─ export ─ text
+//! ```
+//!
+//! Planning reads the cluster's state directly, because it must compare secrets that no operation returns. Every change
+//! is an ordinary operation made for the caller, so it is authorised and logged as one. Nothing records which file was
+//! applied: each run compares the file with the cluster.
 
-use crate::api::services::{Routes, Services};
-use crate::provision::{self, SetUp};
-use ashlar_admin::Call;
-use ashlar_api::ApiError;
-use ashlar_api::provision::{APPLY, Apply, EXPORT, Plan};
-use std::sync::Arc;
+mod anonymous;
+mod declaration;
+mod documents;
+mod execute;
+mod export;
+mod mapping;
+mod minio;
+mod plan;
+mod references;
+mod routes;
+mod state;
+mod syntax;
+#[cfg(test)]
+mod tests;
 
-pub(super) fn add(routes: &mut Routes) {
-    routes.add(&APPLY, apply);
-    routes.add(&EXPORT, |services, _, _| async move { provision::export(&services).await });
+pub(crate) use execute::{Stopped, apply};
+pub use minio::DEFAULT_BUCKETS;
+pub(crate) use minio::{directory_buckets, notification_targets};
+pub use references::{BYTES_MAX, Reference};
+pub(super) use routes::add;
+pub(crate) use state::has_objects;
+
+use anyhow::{Result, anyhow};
+use ashlar_api::provision::Apply;
+use declaration::Declaration;
+use references::{Lookup, Resolver};
+
+/// The readiness condition of a node that is applying its set-up.
+pub(crate) const CONDITION: &str = "set-up";
+
+/// A set-up that has passed every check that needs no cluster.
+#[derive(Clone)]
+pub struct SetUp {
+    /// The file or variable, for messages.
+    pub(crate) name: String,
+    declaration: Declaration,
 }
 
-async fn apply(services: Arc<Services>, call: Call, request: Apply) -> Result<Plan, ApiError> {
-    let set_up = SetUp::of_request(&request).map_err(ApiError::invalid)?;
-    let result = Box::pin(provision::apply(&services, &call, &set_up, request.dry_run)).await;
-    let suffix = if request.dry_run { " (dry run)" } else { "" };
-    call.set_resource(format_args!("{:.512}{suffix}", request.name));
-    let mut plan = Plan::default();
-    plan.changes = result?;
-    Ok(plan)
+impl std::fmt::Debug for SetUp {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "SetUp({})", self.name)
+    }
+}
+
+impl SetUp {
+    /// Parses the file `name`. `lookup` returns the value of a reference, or `None` if there is no such variable or file.
+    pub fn parse(name: &str, text: &str, lookup: &mut Lookup<'_>) -> Result<Self> {
+        let parsed = Resolver::new(text, lookup)
+            .and_then(|mut resolver| declaration::parse(&syntax::parse(text)?, &mut resolver));
+        let declaration = parsed.map_err(|problem| anyhow!(problem.in_file(name)))?;
+        Ok(Self { name: name.to_owned(), declaration })
+    }
+
+    fn of_request(request: &Apply) -> Result<Self> {
+        Self::parse(&request.name, &request.text, &mut |reference| {
+            Ok(request.values.get(&reference.to_string()).map(|value| value.0.clone()))
+        })
+    }
+}
+
+/// A mistake in a set-up. Its message never contains a secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Problem {
+    /// Counted from 1; 0 if the set-up does not come from a file.
+    line: usize,
+    message: String,
+}
+
+type Checked<T> = Result<T, Problem>;
+
+impl Problem {
+    fn new(line: usize, message: impl std::fmt::Display) -> Self {
+        Self { line, message: format!("{message:#}") }
+    }
+
+    fn in_file(&self, name: &str) -> String {
+        let text = match self.line {
+            0 => format!("{name}: {}", self.message),
+            line => format!("{name}:{line}: {}", self.message),
+        };
+        text.replace(char::is_control, " ")
+    }
 }

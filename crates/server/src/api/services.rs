@@ -12,7 +12,8 @@ use ashlar_control::data::audit::Auditor;
 use ashlar_host::Host;
 use ashlar_types::NodeId;
 use ashlar_types::identity::AccessKey;
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock, Weak};
 
 pub(crate) type Routes = ashlar_admin::Routes<Services>;
 
@@ -30,8 +31,9 @@ pub(crate) struct Services {
     pub(crate) auditor: Arc<Auditor>,
     pub(crate) readiness: Readiness,
     /// Whether a declared set-up still keeps the node unready.
-    pub(crate) is_setting_up: std::sync::atomic::AtomicBool,
-    pub(crate) gateway: crate::provision::Gateway,
+    pub(crate) is_setting_up: AtomicBool,
+    /// The node's S3 service. The reference is weak because the service refers back to this.
+    pub(crate) gateway: OnceLock<Weak<ashlar_gateway::Gateway>>,
     pub(crate) usage: crate::usage::UsageReporter,
     pub(crate) led_usage: tokio::sync::Mutex<super::range_usage::LedUsage>,
     pub(crate) last_count: parking_lot::Mutex<super::usage_totals::LastCount>,

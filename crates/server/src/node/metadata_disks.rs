@@ -288,7 +288,7 @@ impl MetadataDisks {
     }
 
     fn is_ready(&self) -> bool {
-        self.readiness.is_ready_except(super::provision::CONDITION)
+        self.readiness.is_ready_except(crate::api::provision::CONDITION)
             && self.meta.as_ref().is_none_or(|meta| meta.damaged().is_empty())
     }
 

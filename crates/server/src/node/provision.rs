@@ -5,9 +5,9 @@
 //! and keeps trying.
 
 use super::parts::Parts;
+use crate::api::provision::{self, CONDITION, SetUp, Stopped};
 use crate::api::services::Services;
 use crate::identity::RootKey;
-use crate::provision::{self, SetUp, Stopped};
 use ashlar_admin::Call;
 use ashlar_api::ApiError;
 use ashlar_control::worker::runner::Runner;
@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-pub(crate) const CONDITION: &str = "set-up";
 /// How long a temporary failure may delay a node that must not stay unready.
 const PATIENCE: Duration = Duration::from_secs(20);
 const READINESS_POLL: Duration = Duration::from_millis(20);

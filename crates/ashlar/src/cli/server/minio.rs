@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 use ashlar::config::NodeConfig;
 use ashlar::identity::RootKey;
 use ashlar_s3::normalize_domain;
-use ashlar_server::provision::DEFAULT_BUCKETS;
+use ashlar_server::api::provision::DEFAULT_BUCKETS;
 use std::collections::BTreeSet;
 
 const DOMAIN: &str = "MINIO_DOMAIN";

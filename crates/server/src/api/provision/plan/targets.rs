@@ -1,7 +1,7 @@
 //! Plans targets. A declaration is complete, except that a webhook keeps its signing secret.
 
 use super::{Action, Planner};
-use crate::provision::declaration::{Account, Target};
+use crate::api::provision::declaration::{Account, Target};
 use ashlar_api::targets::AddTarget;
 use ashlar_types::identity::IdentityChange;
 use ashlar_types::notification::{self, TargetName};

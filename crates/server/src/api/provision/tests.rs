@@ -39,8 +39,13 @@ fn with_bucket(change: impl FnOnce(&mut StoredBucket)) -> State {
 
 fn with_key(secret: &str) -> State {
     let (mut state, account) = (State::default(), FIRST_ACCOUNT.to_owned());
-    let user =
-        User { id: "id".into(), account: account.clone(), name: "app".into(), ..User::default() };
+    let user = User {
+        id: "id".into(),
+        account: account.clone(),
+        name: "app".into(),
+        path: "/".into(),
+        ..User::default()
+    };
     let key = AccessKey {
         id: "app".into(),
         account,

@@ -1,11 +1,11 @@
 //! Plans the bucket settings that are S3 documents, and checks what they refer to.
 
 use super::{Action, Planner, is_same_policy};
-use crate::provision::declaration::Bucket;
-use crate::provision::documents::Declared;
-use crate::provision::state::StoredBucket;
-use crate::provision::syntax::At;
-use crate::provision::{Checked, Problem};
+use crate::api::provision::declaration::Bucket;
+use crate::api::provision::documents::Declared;
+use crate::api::provision::state::StoredBucket;
+use crate::api::provision::syntax::At;
+use crate::api::provision::{Checked, Problem};
 use ashlar_policy::Policy;
 use ashlar_types::encryption::{DefaultEncryption, KeyName};
 use ashlar_types::keyring::NamedKey;

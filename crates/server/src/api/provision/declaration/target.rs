@@ -1,8 +1,8 @@
 //! A declared target of notifications, transforms or replication.
 
-use crate::provision::references::Resolver;
-use crate::provision::syntax::Node;
-use crate::provision::{Checked, Problem};
+use crate::api::provision::references::Resolver;
+use crate::api::provision::syntax::Node;
+use crate::api::provision::{Checked, Problem};
 use ashlar_api::iam::Secret;
 use ashlar_api::targets::AddTarget;
 use ashlar_types::notification::TargetName;

@@ -5,7 +5,7 @@ mod identities;
 mod writer;
 
 use super::declaration::{LIMITS, SECRETS};
-use super::plan::ACCOUNT_VARIABLE;
+use super::references::ACCOUNT_VARIABLE;
 use super::state::State;
 use crate::api::services::Services;
 use ashlar_api::ApiError;
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use toml::{Table, Value};
 use writer::Writer;
 
-pub(crate) async fn export(services: &Services) -> Result<Export, ApiError> {
+pub(super) async fn export(services: &Services) -> Result<Export, ApiError> {
     let state = Box::pin(State::whole(services)).await?;
     let (map, policy) = (services.client.map(), services.client.storage_policy());
     let mut ids = map.profiles.keys().chain(policy.rules.keys()).chain(policy.compression.keys());

@@ -1,9 +1,9 @@
 //! Plans buckets, and the settings that have admin operations. A change that would discard data is refused.
 
 use super::{Action, Planner};
-use crate::provision::declaration::{Account, Bucket};
-use crate::provision::state::StoredBucket;
-use crate::provision::syntax::At;
+use crate::api::provision::declaration::{Account, Bucket};
+use crate::api::provision::state::StoredBucket;
+use crate::api::provision::syntax::At;
 use ashlar_api::{buckets, changes, compression, history, replication, transforms};
 use ashlar_types::history::History;
 use ashlar_types::notification::Target;

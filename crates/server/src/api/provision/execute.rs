@@ -21,12 +21,9 @@ use ashlar_types::site::{Site, SiteRole};
 use http::Method;
 use http::header::{CONTENT_LENGTH, HOST};
 use serde_json::{Value as Json, json};
-use std::sync::{OnceLock, Weak};
+use std::sync::Weak;
 
 const PROBLEMS_SHOWN_MAX: usize = 20;
-
-/// The node's S3 service. The reference is weak because the service refers back to [`Services`].
-pub(crate) type Gateway = OnceLock<Weak<ashlar_gateway::Gateway>>;
 
 /// Why a set-up has not been applied.
 pub(crate) enum Stopped {
@@ -213,6 +210,7 @@ impl Run<'_> {
 
     async fn as_owner(&self, step: &Step) -> Result<Call, ApiError> {
         let mut call = self.call.clone();
+        call.origin.now_ms = self.services.host.clock.wall_ms();
         call.caller =
             actor(self.services, &call, step.account.as_deref(), &self.set_up.name).await?.caller;
         Ok(call)

@@ -1,9 +1,9 @@
 //! Declared policies, groups, users and keys.
 
 use super::check_names;
-use crate::provision::Checked;
-use crate::provision::references::{Resolver, Supplied};
-use crate::provision::syntax::{At, Node};
+use crate::api::provision::Checked;
+use crate::api::provision::references::{ACCOUNT_VARIABLE, Resolver, Supplied};
+use crate::api::provision::syntax::{At, Node};
 use ashlar_iam::{Named, check_key_pair, check_name};
 use ashlar_policy::Kind;
 use ashlar_types::identity::{Group, ManagedPolicy, User};
@@ -52,7 +52,7 @@ pub(super) fn managed_policy(node: &Node, resolver: &mut Resolver<'_, '_>) -> Ch
 fn policy(node: &Node, resolver: &mut Resolver<'_, '_>) -> Checked<Policy> {
     let document = resolver.policy(node)?;
     // One that names an account is checked when the account's id is known.
-    if !document.contains(crate::provision::plan::ACCOUNT_VARIABLE) {
+    if !document.contains(ACCOUNT_VARIABLE) {
         ashlar_policy::Policy::parse(&document, Kind::Identity)
             .map_err(|error| node.problem(format_args!("invalid policy: {error}")))?;
     }

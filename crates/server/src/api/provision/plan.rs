@@ -10,6 +10,7 @@ mod identities;
 mod targets;
 
 use super::declaration::{Account, Declaration};
+use super::references::ACCOUNT_VARIABLE;
 use super::state::State;
 use super::{Checked, Problem};
 use ashlar_api::Spec;
@@ -22,9 +23,6 @@ use ashlar_types::{BucketId, BucketName, Profile};
 use http::Method;
 use serde_json::Value as Json;
 use std::cell::Cell;
-
-/// Policies write `${account:NAME}` for the id of an account, which differs between clusters.
-pub(super) const ACCOUNT_VARIABLE: &str = "${account:";
 
 pub(super) struct Step {
     pub(super) change: Change,

@@ -2,11 +2,10 @@
 
 use super::check_unique;
 use crate::api::history::{keep_ms, schedule_of};
-use crate::provision::documents::{DOCUMENTS, Declared, INVENTORY};
-use crate::provision::plan::ACCOUNT_VARIABLE;
-use crate::provision::references::Resolver;
-use crate::provision::syntax::{At, Node, Value};
-use crate::provision::{Checked, anonymous};
+use crate::api::provision::documents::{DOCUMENTS, Declared, INVENTORY};
+use crate::api::provision::references::{ACCOUNT_VARIABLE, Resolver};
+use crate::api::provision::syntax::{At, Node, Value};
+use crate::api::provision::{Checked, anonymous};
 use ashlar_policy::Policy;
 use ashlar_types::feed::FeedSetting;
 use ashlar_types::history::Schedule;

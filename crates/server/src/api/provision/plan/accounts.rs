@@ -1,8 +1,8 @@
 //! Plans accounts, their limits and their quotas.
 
 use super::{Action, Planner};
-use crate::provision::declaration::{Account, LIMITS};
-use crate::provision::syntax::At;
+use crate::api::provision::declaration::{Account, LIMITS};
+use crate::api::provision::syntax::At;
 use ashlar_api::{iam, quotas};
 use ashlar_iam::accounts;
 use ashlar_types::account_quota::UNLIMITED;

@@ -1,8 +1,8 @@
 //! Exports buckets and their settings.
 
 use super::{Exporter, number, table};
-use crate::provision::documents::{DOCUMENTS, Document, INVENTORY};
-use crate::provision::state::StoredBucket;
+use crate::api::provision::documents::{DOCUMENTS, Document, INVENTORY};
+use crate::api::provision::state::StoredBucket;
 use ashlar_types::history::History;
 use ashlar_types::replication::Replication;
 use ashlar_types::{BucketName, BucketSetting, Versioning};

@@ -3,8 +3,8 @@
 //! Additions precede removals, so that a running application keeps its access and a replaced Deny never lapses.
 
 use super::{Action, Planner, is_same_policy};
-use crate::provision::declaration::{Account, Holder, Key, KmsKey, Policy};
-use crate::provision::syntax::At;
+use crate::api::provision::declaration::{Account, Holder, Key, KmsKey, Policy};
+use crate::api::provision::syntax::At;
 use ashlar_api::{encryption, groups, iam};
 use ashlar_iam::Transaction;
 use ashlar_types::Tags;

@@ -7,6 +7,9 @@ use ashlar_api::iam::Secret;
 /// The size of a file together with the values that it refers to. They must fit into one request of the admin API.
 pub const BYTES_MAX: usize = 512 << 10;
 
+/// Policies write `${account:NAME}` for the id of an account, which differs between clusters.
+pub(super) const ACCOUNT_VARIABLE: &str = "${account:";
+
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reference {
