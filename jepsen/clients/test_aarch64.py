@@ -25,6 +25,7 @@ class Data:
 
     def __init__(self, node):
         self.objects, self.written = Objects(node.s3), {}
+        node.ask("master-key", "export", "master-key")
         node.s3.create_bucket(Bucket="compressed")
         node.ask("bucket", "compression", "compressed", "zstd")
 
@@ -86,6 +87,7 @@ def checksums_erasure_coding_and_aes_use_vector_instructions(new):
     """QEMU logs code when it first runs, so the log grows by what a request needs for the first time."""
     node = new(6)
     start(node, ARM, QEMU_LOG="in_asm", QEMU_LOG_FILENAME=str(node.dir / "code")).ready()
+    node.ask("master-key", "export", "master-key")
     node.s3.create_bucket(Bucket=BUCKET)
     with (node.dir / "code").open() as log:
 
