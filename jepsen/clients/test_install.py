@@ -34,7 +34,7 @@ def quick_start(directory, ashlar, enter=ISOLATED, setup=""):
     program.write_text(f'#!/bin/sh\nexec {shlex.join(map(str, ashlar))} "$@"\n')
     program.chmod(0o755)
     env = {
-        "PATH": f"{program.parent}:{Path(sys.executable).parent}:/usr/local/bin:/usr/bin:/usr/sbin",
+        "PATH": f"{program.parent}:{Path(sys.executable).parent}:/usr/local/bin:/usr/bin:/usr/sbin:/bin:/sbin",
         "HOME": directory,
         "AWS_EC2_METADATA_DISABLED": "true",
         "AWS_ENDPOINT_URL": "http://127.0.0.1:9000",
@@ -57,16 +57,18 @@ def system(directory, name, create):
     """A copy of a root file system, which is created once."""
     if not (SYSTEMS / name).exists():
         SYSTEMS.mkdir(parents=True, exist_ok=True)
-        new = SYSTEMS / f"{name}.{os.getpid()}"
-        create(new)
-        new.rename(SYSTEMS / name)
+        with tempfile.TemporaryDirectory(dir=SYSTEMS) as parent:
+            create(Path(parent, name))
+            Path(parent, name).rename(SYSTEMS / name)
     run("cp", "--archive", SYSTEMS / name, f"{directory}/root")
     return Path(directory, "root")
 
 
 def debian_11(directory, machine):
     command = *EMULATED, "mmdebstrap", "--mode=root", "--variant=apt", "--skip=check/qemu", f"--architectures={ARCHITECTURES[machine]}"
-    create = partial(run, *command, "bullseye", timeout=1200, env=os.environ | {"QEMU_LD_PREFIX": "/"})
+    # The mirrors no longer have all security updates of this release.
+    no_updates = '--setup-hook=sed -i /bullseye-/d "$1/etc/apt/sources.list"'
+    create = partial(run, *command, no_updates, "bullseye", timeout=1200, env=os.environ | {"QEMU_LD_PREFIX": "/"})
     return system(directory, f"debian-11-{machine}", create)
 
 
