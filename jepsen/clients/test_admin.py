@@ -223,6 +223,7 @@ def status_explains_an_outage(cluster):
 
 
 if __name__ == "__main__":
-    with Demo(28910, "--processes") as DEMO:
+    # The container image sets these, and the demo's nodes must ignore them.
+    with Demo(28910, "--processes", ASHLAR_LISTEN="127.0.0.1:28908", ASHLAR_ADMIN_LISTEN="127.0.0.1:28909") as DEMO:
         sys.argv[1] = str(DEMO.dir / "demo.json")
         main()

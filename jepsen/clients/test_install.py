@@ -23,11 +23,11 @@ SYSTEMS = Path("target/packaging/systems").resolve()
 EMULATED = sys.executable, "-B", Path(__file__).resolve().with_name("emulated.py")
 ISOLATED = *EMULATED, "unshare", "--net", "--pid", "--kill-child", "--mount-proc"
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
-QUICK_START = "".join(code for language, code in BLOCK.findall((DOCS / "quick-start.md").read_text()) if language == "sh")
-ARCHIVE, PACKAGE, *_ = (code.replace("sudo ", "") for _, code in BLOCK.findall((DOCS / "deploy/install.md").read_text()))
+QUICK_START = [code for language, code in BLOCK.findall((DOCS / "quick-start.md").read_text()) if language == "sh"]
+CHECKSUMS, ARCHIVE, PACKAGE, *_ = (code.replace("sudo ", "") for _, code in BLOCK.findall((DOCS / "deploy/install.md").read_text()))
 
 
-def quick_start(directory, ashlar, enter=ISOLATED, setup=""):
+def quick_start(directory, ashlar, enter=ISOLATED, setup="", steps=QUICK_START):
     """The shell and the AWS CLI are this machine's. The word `ashlar` runs the given command."""
     program = Path(directory, "bin/ashlar")
     program.parent.mkdir()
@@ -41,16 +41,16 @@ def quick_start(directory, ashlar, enter=ISOLATED, setup=""):
         # Each system has its own libraries.
         "QEMU_LD_PREFIX": "/",
     }
-    script = f"ip link set lo up\n{setup}\nashlar --version\n{QUICK_START}"
+    script = f"ip link set lo up\n{setup}\nashlar --version\n{''.join(steps)}"
     printed = run(*enter, "timeout", "280", "bash", "-eux", "-o", "pipefail", "-c", script, cwd=directory, env=env)
     equal(printed.splitlines()[0], run(ASHLAR, "--version").strip())
 
 
-def quick_start_in(directory, root, install=""):
+def quick_start_in(directory, root, install="", variables=()):
     mounts = f"mount -t proc none {root}/proc; mount --rbind /dev {root}/dev; mount --bind -o ro {FILES} {root}/srv"
     if install:
-        mounts += f"\nchroot {root} bash -euc {shlex.quote('cd /srv; ' + install)} >&2"
-    quick_start(directory, ["chroot", root, "ashlar"], setup=mounts)
+        mounts += f"\nchroot {root} bash -euc {shlex.quote('cd /tmp; ln -s /srv/* .; ' + CHECKSUMS + install)} >&2"
+    quick_start(directory, ["env", *variables, "chroot", root, "ashlar"], setup=mounts)
 
 
 def system(directory, name, create):
@@ -103,7 +103,7 @@ def container(machine, *arguments):
         run(*copy, f"oci-archive:{archive}:{version}", f"docker-archive:{directory}/image:{name}:latest")
         run("docker", "load", "--input", f"{directory}/image")
         cleanup.callback(run, "docker", "image", "rm", name)
-        run("docker", "create", f"--name={name}", "--network=none", "--pid=host", "--entrypoint=sleep", name, *arguments)
+        run("docker", "create", f"--name={name}", "--network=none", "--init", "--entrypoint=sleep", name, *arguments)
         cleanup.callback(run, "docker", "rm", "--force", name)
         yield name
 
@@ -113,8 +113,8 @@ def the_image_runs_on_x86_64(directory):
     with container("x86_64", "infinity") as name:
         run("docker", "start", name)
         enter = "nsenter", "--target", run("docker", "inspect", "--format={{.State.Pid}}", name).strip()
-        # `docker exec` would not pass on the signal that stops the demo.
-        quick_start(directory, [*enter, "--mount", "--setuid=10001", "--setgid=10001", "/usr/bin/minio"], (*enter, "--net"))
+        # As the manual says, removing the container replaces the last step.
+        quick_start(directory, ["docker", "exec", name, "ashlar"], (*enter, "--net"), steps=QUICK_START[:-1])
 
 
 @check
@@ -124,8 +124,9 @@ def the_files_of_the_image_run_on_aarch64(directory):
     (root / "srv").mkdir(parents=True)
     with container("aarch64") as name:
         run("docker", "export", f"--output={directory}/export", name)
+        settings = run("docker", "inspect", "--format={{range .Config.Env}}{{.}} {{end}}", name).split()
     run("tar", "-xf", f"{directory}/export", "-C", root)
-    quick_start_in(directory, root, "test $(uname -m) = aarch64; curl --version")
+    quick_start_in(directory, root, "test $(uname -m) = aarch64; curl --version", [one for one in settings if one.startswith("ASHLAR_")])
 
 
 @check

@@ -20,13 +20,28 @@ const OPEN_FILES_MAX: u64 = 1 << 20;
 const STREAM_PART: u64 = 16;
 /// 32 large streams.
 const STREAM_BYTES_MIN: u64 = 128 << 20;
+/// These would override the configuration of every node of a demo. The container image sets two of them.
+const VARIABLES_OF_ONE_NODE: [&str; 8] = [
+    "ASHLAR_LISTEN",
+    "ASHLAR_INTERNAL_LISTEN",
+    "ASHLAR_ADMIN_LISTEN",
+    "ASHLAR_ADVERTISE",
+    "ASHLAR_ZONE",
+    "ASHLAR_PEERS",
+    "ASHLAR_CLUSTER_ID",
+    "ASHLAR_NO_BOOTSTRAP",
+];
 
 /// Starts a node in a process group of its own; its log goes beside its configuration. `stays`: it goes on when the child is
 /// dropped; else it is killed then.
 pub fn spawn(config: &Path, stays: bool) -> Result<Child> {
     let program = std::env::current_exe().context("cannot locate the ashlar executable")?;
     let log = open_log(&config.with_file_name("log.txt"))?;
-    Command::new(program)
+    let mut command = Command::new(program);
+    for name in VARIABLES_OF_ONE_NODE {
+        command.env_remove(name);
+    }
+    command
         .arg("server")
         .arg("--config")
         .arg(config)
