@@ -50,7 +50,12 @@ jobs:
           apt-get update
           apt-get install --yes --no-install-recommends mmdebstrap python3-venv
           rustup target add aarch64-unknown-linux-gnu
-      - run: cargo xtask dist --image "$IMAGE"
+      - name: Build
+        env:
+          MIRRORS: ${{ vars.DEBIAN_MIRRORS }}
+        run: |
+          mapfile -t mirrors < <(tr -d '\r' <<< "$MIRRORS" | sed '/^$/d; s/^/--mirror=/')
+          cargo xtask dist --image "$IMAGE" "${mirrors[@]}"
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.copy }}
@@ -77,6 +82,10 @@ jobs:
           sha256sum --check SHA256SUMS
           docker load --input ashlar-*-x86_64.docker.tar
           docker run --rm --network none ashlar --version | grep "(${GITHUB_SHA:0:8})"
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends qemu-user libc6-arm64-cross
+          tar -xf ashlar-*-aarch64.tar.gz -C ..
+          qemu-aarch64 -L /usr/aarch64-linux-gnu ../ashlar-*-aarch64/ashlar --version | grep "(${GITHUB_SHA:0:8})"
       - name: Push the images
         env:
           REGISTRY_USER: ${{ secrets.REGISTRY_USER || github.actor }}
@@ -90,7 +99,8 @@ jobs:
       - name: Create the release
         env:
           GH_TOKEN: ${{ github.token }}
+          PRERELEASE: ${{ contains(github.ref_name, '-') }}
         run: |
           awk -v heading="## ${GITHUB_REF_NAME#v}" '/^## / { found = $0 == heading; next } found' CHANGELOG.md |
             sed "s|](docs/|]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/|g" > target/notes.md
-          gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file target/notes.md target/first/*
+          gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$PRERELEASE" --notes-file target/notes.md target/first/*

@@ -8,8 +8,8 @@ import subprocess
 from collections.abc import Sequence
 from fnmatch import fnmatch
 
-from debian import Package, cache_path
-from files import File, Link, Tree, md5sums, untar
+from debian import Package, cache_path, source_directions
+from files import Directory, File, Link, Tree, md5sums, untar
 from project import run
 
 OMITTED = "usr/lib/*/gconv/*", "usr/share/doc/*/*", "usr/share/info/*", "usr/share/locale/*", "usr/share/man/*"
@@ -32,6 +32,7 @@ def assemble(packages: Sequence[Package]) -> Tree:
     system["var/lib/dpkg/status"] = File("".join(status).encode())
     # Says that the names above include the architecture.
     system["var/lib/dpkg/info/format"] = File(b"1\n")
+    system["usr/share/doc/SOURCES.txt"] = File(source_directions(packages))
     return system | configuration(system)
 
 
@@ -47,6 +48,9 @@ def configuration(system: Tree) -> Tree:
         "etc/nsswitch.conf": File(b"hosts: files dns\n"),
         "etc/passwd": File(b"root:x:0:0::/root:/bin/sh\n"),
         "etc/ssl/certs/ca-certificates.crt": File(bundle),
+        # Keys get mounted below these two, which Debian closes to other users.
+        "etc/ssl/private": Directory(),
+        "root": Directory(),
         "usr/bin/awk": Link("mawk"),
         # Health checks that were written for MinIO use /dev/tcp, which dash lacks.
         "usr/bin/sh": Link("bash"),

@@ -38,6 +38,12 @@ def inspect(path: Path) -> Binary:
     return Binary(path, known[0], max(versions, default=()), tuple(re.findall(r"\(NEEDED\).*\[(.+)\]", text)))
 
 
+def version(binary: Binary) -> str:
+    if not (found := re.match(r"ashlar (\S+)", output(binary.path, "--version"))):
+        raise Failure(f"{binary.path} is not ashlar")
+    return found[1]
+
+
 def build(architecture: Architecture, build_dir: Path) -> Binary:
     """Zig compiles the C code and links against an old glibc, so the machine's compiler and libraries play no part."""
     cargo_home = Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"))

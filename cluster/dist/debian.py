@@ -7,11 +7,13 @@ import tempfile
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import quote
 
 from files import sha256
 from project import ARCHITECTURES, ROOT, WORK_DIR, Architecture, Failure, output, run
 
 RELEASE = "trixie"
+RELEASE_NUMBER = "13"
 # For health checks, entry point scripts, `kubectl cp`, recovery and local times. Their dependencies are added.
 WANTED = "base-files", "bash", "ca-certificates", "coreutils", "curl", "grep", "libgcc-s1", "tar", "tzdata"
 LOCK = ROOT / "cluster/docker/packages.lock"
@@ -29,6 +31,19 @@ class Package:
 
     def field(self, name: str) -> str:
         return "".join(re.findall(rf"(?m)^{name}: (.*)", self.control))
+
+    def source(self) -> tuple[str, str]:
+        """The name and version of its source package."""
+        name, _, version = self.field("Source").partition(" ")
+        return name or self.field("Package"), version.strip("()") or self.field("Version")
+
+
+def source_directions(packages: Sequence[Package]) -> bytes:
+    """Some of the licences require these. Unlike the mirrors, Debian's snapshot archive keeps every version."""
+    lines = ["The ashlar image contains unmodified Debian packages. Their source code is at these addresses:", ""]
+    for name, version in sorted({package.source() for package in packages}):
+        lines.append(f"https://snapshot.debian.org/package/{quote(name)}/{quote(version)}/")
+    return "\n".join([*lines, ""]).encode()
 
 
 def latest(architecture: Architecture, mirrors: Sequence[str] = ()) -> list[Package]:

@@ -1,6 +1,7 @@
 """Builds the files of a release. See docs/internals/releasing.md."""
 
 import argparse
+import platform
 import re
 import shutil
 import sys
@@ -33,6 +34,10 @@ def main() -> None:
     architectures = [one.architecture for one in given] or [one for one in ARCHITECTURES if not args.arch or one.name in args.arch]
     if len(set(architectures)) < len(architectures):
         raise Failure("--binary names two programs of one architecture")
+    for binary in given:
+        # A program for another architecture cannot be asked.
+        if binary.architecture.name == platform.machine() and binaries.version(binary) != VERSION:
+            raise Failure(f"{binary.path} is not version {VERSION}")
     if not given:
         require_commit()
         for architecture in architectures:
@@ -87,16 +92,18 @@ def write_files(built: Sequence[binaries.Binary], bases: dict[Architecture, list
     for binary in sorted(built, key=lambda binary: binary.architecture.debian):
         architecture, content = binary.architecture, binary.path.read_bytes()
         name, base, documents = f"ashlar-{VERSION}-{architecture.name}", bases[architecture], notices.documents(architecture)
-        variants = image.build(architecture, content, documents, base)
+        variants = image.build(binary, VERSION, documents, base)
         tagged = {f"ashlar{suffix}:{tag}": one for suffix, one in variants.items() for tag in (VERSION, "latest")}
         for suffix, one in variants.items():
             images.setdefault(VERSION + suffix, []).append(one)
-        packages.write_deb(binary, documents, directory)
+        packages.write_deb(binary, VERSION, documents, directory)
         (directory / f"{name}.tar.gz").write_bytes(packages.archive(name, content, documents))
         (directory / f"{name}.docker.tar").write_bytes(image.docker_archive(tagged))
         (directory / f"{name}.cdx.json").write_bytes(sbom.describe(architecture, content))
         (directory / f"{name}.image.cdx.json").write_bytes(sbom.describe(architecture, content, base))
     (directory / f"ashlar-{VERSION}.oci.tar").write_bytes(image.oci_archive(images))
+    sources = debian.source_directions([package for base in bases.values() for package in base])
+    (directory / f"ashlar-{VERSION}.image-sources.txt").write_bytes(sources)
     sums = [f"{sha256(path.read_bytes())}  {path.name}\n" for path in sorted(directory.iterdir())]
     (directory / "SHA256SUMS").write_text("".join(sums))
 

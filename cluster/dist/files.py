@@ -73,7 +73,11 @@ def untar(content: bytes) -> Tree:
 
 
 def compress(content: bytes) -> bytes:
-    return gzip.compress(content, compresslevel=6, mtime=0)
+    buffer = io.BytesIO()
+    # The header that `gzip.compress` writes depends on the version of Python.
+    with gzip.GzipFile(filename="", mode="wb", compresslevel=6, fileobj=buffer, mtime=0) as file:
+        file.write(content)
+    return buffer.getvalue()
 
 
 def sha256(content: bytes) -> str:

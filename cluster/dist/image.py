@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import base_system
+from binaries import Binary
 from debian import Package
 from files import (
     Directory,
@@ -18,7 +19,7 @@ from files import (
     tar,
     to_json,
 )
-from project import ROOT, SUMMARY, VERSION, Architecture, iso_time
+from project import ROOT, SUMMARY, iso_time
 
 USER = 10001
 MEDIA_TYPE = "application/vnd.oci.image"
@@ -27,11 +28,6 @@ SETTINGS = {
     "ExposedPorts": {"9000/tcp": {}, "7400/tcp": {}, "7401/tcp": {}},
     "Entrypoint": ["/usr/bin/minio"],
     "Cmd": ["server", "/data"],
-    "Labels": {
-        "org.opencontainers.image.title": "ashlar",
-        "org.opencontainers.image.description": SUMMARY,
-        "org.opencontainers.image.version": VERSION,
-    },
 }
 
 
@@ -54,18 +50,20 @@ class Image:
     layers: list[bytes]
 
 
-def build(architecture: Architecture, binary: bytes, documents: Tree, base: Sequence[Package]) -> dict[str, Image]:
+def build(binary: Binary, version: str, documents: Tree, base: Sequence[Package]) -> dict[str, Image]:
     """Returns the two variants, by the suffix of their tag."""
     program: Tree = {name: read(ROOT / "cluster/docker" / name, 0o755) for name in ("mc", "minio")}
-    program |= {"ashlar": File(binary, 0o755), "docker-entrypoint.sh": Link("minio")}
+    program |= {"ashlar": read(binary.path, 0o755), "docker-entrypoint.sh": Link("minio")}
     shared = Layer.of(base_system.assemble(base)), Layer.of(below("usr/bin", program) | below("usr/share/doc/ashlar", documents))
-    platform = {"os": "linux", "architecture": architecture.debian}
+    platform = {"os": "linux", "architecture": binary.architecture.debian}
+    about = {"title": "ashlar", "description": SUMMARY, "version": version}
+    common = SETTINGS | {"Labels": {f"org.opencontainers.image.{name}": value for name, value in about.items()}}
 
     def variant(mount_points: Tree, settings: Mapping[str, object]) -> Image:
         layers = *shared, Layer.of(mount_points)
         rootfs = {"type": "layers", "diff_ids": [layer.digest for layer in layers]}
         history = [{"created": iso_time(), "created_by": step} for step in ("Debian packages", "ashlar", "mount points")]
-        config = {**platform, "created": iso_time(), "config": {**SETTINGS, **settings}, "rootfs": rootfs, "history": history}
+        config = {**platform, "created": iso_time(), "config": {**common, **settings}, "rootfs": rootfs, "history": history}
         return Image(platform, to_json(config), [layer.compressed for layer in layers])
 
     return {

@@ -14,20 +14,24 @@ from project import ROOT, Failure, run
 
 
 def main(kind: str, path: str, destination: str) -> None:
-    binaries.inspect(Path(path))
+    version = binaries.version(binaries.inspect(Path(path).resolve()))
     with tempfile.TemporaryDirectory() as directory:
         stripped = Path(directory, "ashlar")
         run("strip", "-o", stripped, path)
         binary = binaries.inspect(stripped)
         if kind == "deb":
             Path(destination).mkdir(parents=True, exist_ok=True)
-            packages.write_deb(binary, documents(binary), Path(destination))
+            packages.write_deb(binary, version, documents(binary), Path(destination))
         else:
-            load_images(binary, destination)
+            load_images(binary, version, destination)
 
 
-def load_images(binary: binaries.Binary, name: str) -> None:
-    variants = image.build(binary.architecture, binary.path.read_bytes(), documents(binary), debian.latest(binary.architecture))
+def load_images(binary: binaries.Binary, version: str, name: str) -> None:
+    base = debian.latest(binary.architecture)
+    glibc = next(package.field("Version") for package in base if package.field("Package") == "libc6").partition("-")[0]
+    if binary.glibc > tuple(map(int, glibc.split("."))):
+        raise Failure(f"the binary needs glibc {binaries.dotted(binary.glibc)}, but the image has {glibc}: use `cargo xtask dist`")
+    variants = image.build(binary, version, documents(binary), base)
     default_tag = "" if ":" in name.rpartition("/")[2] else ":latest"
     run("docker", "load", input=image.docker_archive({name + suffix + default_tag: one for suffix, one in variants.items()}))
 

@@ -13,6 +13,8 @@ LICENCE_FILE = re.compile(r"(un)?licen[cs]e|copying|copyright|notice", re.IGNORE
 NO_NOTICE = {"0BSD", "CC0-1.0", "MIT-0", "Unlicense"}
 # Zig links its own runtime, LLVM's unwinder and the start-up code of glibc.
 ZIG_LICENCES = "LICENSE", "lib/libunwind/LICENSE.TXT", "lib/libc/glibc/LICENSES"
+# For crates that were published without their licence file, from their repositories.
+COPYRIGHT_HOLDERS = {"amqp_serde": "2022 gftea", "amqprs": "2022 gftea", "tonic-prost": "2025 gRPC authors"}
 RULE = "=" * 78
 
 
@@ -36,8 +38,8 @@ def third_party(architecture: Architecture) -> str:
         if crate.checksum:
             details = f"Licence: {crate.licence}", *crate.authors, crate.repository
             lines += [f"{crate.name} {crate.version}", *(f"    {detail}" for detail in details if detail)]
-            for name, path in licence_files(crate).items():
-                users.setdefault(text_of(path), []).append(f"{crate.name} {crate.version}: {name}")
+            for name, text in licence_texts(crate).items():
+                users.setdefault(text, []).append(f"{crate.name} {crate.version}: {name}")
     if (zig := importlib.util.find_spec("ziglang")) and zig.origin:
         for name in ZIG_LICENCES:
             users.setdefault(text_of(Path(zig.origin).parent / name), []).append(f"Zig: {name}")
@@ -46,17 +48,22 @@ def third_party(architecture: Architecture) -> str:
     return "\n".join(lines) + "\n"
 
 
-def licence_files(crate: linked_crates.Crate) -> dict[str, Path]:
+def licence_texts(crate: linked_crates.Crate) -> dict[str, str]:
     """Includes those of bundled C code. A crate that was published without its own gets the standard text."""
     paths = sorted(path for path in crate.directory.rglob("*") if LICENCE_FILE.match(path.name) and path.is_file())
-    found = {str(path.relative_to(crate.directory)): path for path in paths if path.suffix != ".rs"}
+    found = {str(path.relative_to(crate.directory)): text_of(path) for path in paths if path.suffix != ".rs"}
     choices = sorted(crate.licence.split(" OR "))
     if any("/" not in name for name in found) or NO_NOTICE.intersection(choices):
         return found
-    for choice in choices:
-        if (standard := sysroot() / f"share/doc/rust/licenses/{choice}.txt").exists():
-            return found | {f"the standard text of {choice}": standard}
-    raise Failure(f"{crate.name} {crate.version} has no licence file, and there is no standard text for {crate.licence}")
+    if "Apache-2.0" in choices:
+        return found | {"the standard text of Apache-2.0": standard_text("Apache-2.0")}
+    if "MIT" in choices and crate.name in COPYRIGHT_HOLDERS:
+        return found | {"MIT": standard_text("MIT").replace("<year> <copyright holders>", COPYRIGHT_HOLDERS[crate.name])}
+    raise Failure(f"{crate.name} {crate.version} ({crate.licence}) has no licence file: add it to {__file__}")
+
+
+def standard_text(licence: str) -> str:
+    return text_of(sysroot() / f"share/doc/rust/licenses/{licence}.txt")
 
 
 def text_of(path: Path) -> str:

@@ -10,6 +10,12 @@ from project import ROOT, SUMMARY, VERSION, Failure, git, run, timestamp
 
 CLUSTER = ROOT / "cluster"
 GLIBC_LIBRARIES = "ld-linux", "libc.so", "libdl.so", "libm.so", "libpthread.so", "librt.so", "libutil.so"
+COPYRIGHT = b"""Copyright The ashlar developers
+
+ashlar is licensed under the Apache License 2.0, which is in
+/usr/share/common-licenses/Apache-2.0. The THIRD-PARTY-NOTICES files in this
+directory have the licences of the libraries that it contains.
+"""
 
 
 def archive(name: str, binary: bytes, documents: Tree) -> bytes:
@@ -34,8 +40,10 @@ def tracked(*paths: str) -> Tree:
     return {name: read(ROOT / name) for name in git("ls-files", "-z", "--", *paths).split("\0") if name}
 
 
-def write_deb(binary: Binary, documents: Tree, output_dir: Path) -> None:
-    tree = below("usr/share/doc/ashlar", {"copyright" if name == "LICENSE" else name: entry for name, entry in documents.items()})
+def write_deb(binary: Binary, version: str, documents: Tree, output_dir: Path) -> None:
+    notices = {name: entry for name, entry in documents.items() if name != "LICENSE"}
+    changelog = File(compress((ROOT / "CHANGELOG.md").read_bytes()))
+    tree = below("usr/share/doc/ashlar", notices | {"copyright": File(COPYRIGHT), "NEWS.gz": changelog})
     tree |= {
         "etc/ashlar/node.toml": read(CLUSTER / "systemd/node.toml"),
         "lib/systemd/system/ashlar.service": read(CLUSTER / "systemd/ashlar.service"),
@@ -43,18 +51,19 @@ def write_deb(binary: Binary, documents: Tree, output_dir: Path) -> None:
         "usr/share/bash-completion/completions/ashlar": File(b'eval "$(/usr/bin/ashlar completions bash)"\n'),
     }
     control: Tree = {name: read(CLUSTER / "deb" / name, 0o755) for name in ("postinst", "prerm")}
-    control |= {"conffiles": File(b"/etc/ashlar/node.toml\n"), "control": control_file(binary, tree), "md5sums": md5sums(tree)}
-    path = output_dir / f"ashlar_{package_version()}_{binary.architecture.debian}.deb"
+    control |= {"conffiles": File(b"/etc/ashlar/node.toml\n"), "control": control_file(binary, version, tree), "md5sums": md5sums(tree)}
+    path = output_dir / f"ashlar_{version}_{binary.architecture.debian}.deb"
     with tempfile.TemporaryDirectory() as directory:
         os.chmod(directory, 0o755)
         run("tar", "--extract", "--preserve-permissions", "--file=-", "--directory", directory, input=tar(tree | below("DEBIAN", control)))
         run("dpkg-deb", "--root-owner-group", "-Zgzip", "--build", directory, path, env=os.environ | {"SOURCE_DATE_EPOCH": str(timestamp())})
 
 
-def control_file(binary: Binary, tree: Tree) -> File:
+def control_file(binary: Binary, version: str, tree: Tree) -> File:
     fields = {
         "Package": "ashlar",
-        "Version": package_version(),
+        # For dpkg, only a tilde sorts a pre-release before the release.
+        "Version": version.replace("-", "~"),
         "Architecture": binary.architecture.debian,
         "Maintainer": "The ashlar developers",
         "Installed-Size": sum(len(entry.content) // 1024 + 1 for entry in tree.values() if isinstance(entry, File)),
@@ -65,11 +74,6 @@ def control_file(binary: Binary, tree: Tree) -> File:
         "Description": f"{SUMMARY}\n A self-hosted object store with replicated metadata and erasure-coded data.",
     }
     return File("".join(f"{name}: {value}\n" for name, value in fields.items()).encode())
-
-
-def package_version() -> str:
-    # For dpkg, only a tilde sorts a pre-release before the release.
-    return VERSION.replace("-", "~")
 
 
 def dependencies(binary: Binary) -> list[str]:

@@ -101,10 +101,10 @@ def checksums_erasure_coding_and_aes_use_vector_instructions(new):
         equal({"pmull", "pmull2"} - new_instructions(4000), set(), "missing in CRC")
         equal({"tbl"} - new_instructions(3_000_000), set(), "missing in erasure coding")
         equal({"sha1su0"} - new_instructions(4000, ChecksumAlgorithm="SHA1"), set(), "missing in SHA-1")
-        new_instructions(3_000_000, ServerSideEncryption="AES256")
-    # Keys and signatures have needed these since the start.
+        equal({"aese"} - new_instructions(3_000_000, ServerSideEncryption="AES256"), set(), "missing in AES")
+    # Signatures and the log have needed these since the start.
     everything = set(re.findall(r"(?m)^0x\w+: +\w{8} +(\w+)", (node.dir / "code").read_text()))
-    equal({"aese", "sha256h", "crc32cx"} - everything, set(), "missing instructions")
+    equal({"sha256h", "crc32cx"} - everything, set(), "missing instructions")
 
 
 @check
@@ -112,7 +112,8 @@ def the_binary_runs_with_pages_of_64_kib(new):
     """The kernel of RHEL 8 has them."""
     alignments = re.findall(r"(?m)^ +LOAD .* (0x\w+)$", run("readelf", "--program-headers", "--wide", ARM))
     equal(set(alignments), {"0x10000"})
-    node = start(new(4), ARM, QEMU_PAGESIZE="65536").ready()
+    node = start(new(4), ARM, QEMU_PAGESIZE="65536", QEMU_SET_ENV="LD_SHOW_AUXV=1").ready()
+    assert re.search(r"AT_PAGESZ: +65536\n", node.log()), "this QEMU cannot change the page size"
     Objects(node.s3).verify(node.s3)
 
 

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from urllib.parse import quote
 
 import yaml
 from cyclonedx.schema import SchemaVersion
@@ -62,8 +63,11 @@ def every_program_and_library_of_the_image_has_a_package_and_a_licence(files):
         equal([name for name in installed if not (root / "usr/share/doc" / name / "copyright").is_file()], [])
         equal(run("dpkg", f"--root={root}", "--verify"), "")
         assert (root / "etc/ssl/certs/ca-certificates.crt").read_text().count("-----BEGIN CERTIFICATE-----\n") > 100
+        for source in run(*query, "--show", "--showformat=${source:Package}/${source:Version}/\n").split():
+            assert f"/{quote(source)}\n" in (root / "usr/share/doc/SOURCES.txt").read_text(), source
     listed = json.loads(one(files, "*.image.cdx.json").read_text())["components"]
-    equal({one["name"]: one["version"] for one in listed if one["purl"].startswith("pkg:deb/")}, installed)
+    equal([one["name"] for one in listed if one["type"] == "operating-system"], ["debian"])
+    equal({one["name"]: one["version"] for one in listed if one.get("purl", "").startswith("pkg:deb/")}, installed)
 
 
 @check
@@ -78,6 +82,7 @@ def the_sbom_and_the_notices_name_every_crate_that_left_a_path_in_the_binary(fil
     equal(found - {"-".join(words) for words in re.findall(r"(?m)^(\S+) (\S+)\n    Licence: ", notices)}, set())
     for bundled in "zstd/LICENSE", "aws-lc/LICENSE", "mimalloc/v3/LICENSE":
         assert bundled in notices, bundled
+    assert "<copyright holders>" not in notices
     assert "/THIRD-PARTY-NOTICES.txt" in run("dpkg-deb", "--contents", one(files, "*.deb"))
 
 
@@ -95,6 +100,7 @@ def mistakes_are_refused_before_anything_is_written(files):
     for arguments, message in [
         ([f"--binary={ASHLAR}", f"--output={files}"], "is not empty"),
         (["--binary=Cargo.toml", f"--output={files}/new"], "is not a Linux program"),
+        (["--binary=/bin/true", f"--output={files}/new"], "is not ashlar"),
         ([f"--binary={ASHLAR}", f"--binary={ASHLAR}", f"--output={files}/new"], "two programs of one architecture"),
         ([f"--binary={ASHLAR}", "--image=ashlar:1", f"--output={files}/new"], "without a tag"),
     ]:
