@@ -20,7 +20,7 @@ directory have the licences of the libraries that it contains.
 
 def archive(name: str, binary: bytes, documents: Tree) -> bytes:
     """Has what a machine without the source tree needs, including the manual."""
-    included = tracked("README.md", "CHANGELOG.md", ".github/SECURITY.md", "docs", ":!docs/reliability/runs", "cluster/compose", "cluster/monitoring", "cluster/systemd")
+    included = tracked("README.md", "CHANGELOG.md", ".github/SECURITY.md", "docs", ":!docs/reliability/runs", "cluster/compose", "cluster/helm", "cluster/monitoring", "cluster/systemd")
     return compress(tar(below(name, included | documents | {"ashlar": File(binary, 0o755)})))
 
 

@@ -1,4 +1,4 @@
-# Required: the image, with its tag. See docs/deploy/containers.md.
+# Required: the image, with its tag. See docs/deploy/kubernetes.md.
 image: ""
 imagePullSecrets: []
 # Required: a Secret with the keys cluster-secret, root-access-key and root-secret-key.

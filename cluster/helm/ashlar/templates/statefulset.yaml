@@ -49,7 +49,7 @@ spec:
       {{- end }}
       containers:
         - name: ashlar
-          image: {{ required "set image; see docs/deploy/containers.md" .Values.image | quote }}
+          image: {{ required "set image; see docs/deploy/kubernetes.md" .Values.image | quote }}
           {{- if .Values.maintenance }}
           command: [sh, -c, "trap exit TERM; sleep infinity & wait"]
           {{- else }}
