@@ -194,7 +194,7 @@ def updates_change_only_what_is_mentioned_and_bad_files_nothing(new):
     node.ask("master-key", "export", "master.key")
     update = SMALL.replace('env = "APP_SECRET"', 'file = "secret"').replace("readwrite", "readonly")
     update = update.replace('history = "2d"', "encryption = { algorithm = 'aws:kms', kms_key = 'main' }") + "[kms_keys.main]"
-    expected = ["attach policy readonly to user app", "detach policy readwrite from user app", "create KMS key main"]
+    expected = ["attach policy readonly to user app", "create KMS key main", "detach policy readwrite from user app"]
     equal(changes(node, update), [*expected, "set encryption of bucket photos", "replace the secret of key app"])
     equal(node.s3.put_object(Bucket="photos", Key="a", Body=b"a")["ServerSideEncryption"], "aws:kms")
     refused(403, "SignatureDoesNotMatch", s3_as(node, "app", SECRETS["APP_SECRET"]).list_buckets)
@@ -216,6 +216,9 @@ def each_change_needs_the_permission_of_its_caller(new):
         done = apply(node, text, *remote, **key)
         assert done.returncode == 1 and "setup.toml:" in done.stderr, done
     equal(node.ask("export"), before)
+    guess = "users.app.keys = [{ access_key = 'app', secret_key.env = 'GUESS' }]"
+    right, wrong = (apply(node, guess, "--dry-run", *remote, **key, GUESS=one) for one in (SECRETS["APP_SECRET"], "a-wrong-guess"))
+    equal((right.returncode, right.stderr), (1, wrong.stderr))
     equal(changes(node, "[buckets.own]", *remote, **key), ["create bucket own"])
     last = audited_writes(node)[-1]
     equal((last["operation"], last["access_key"]), ("CreateBucket", "app"))
@@ -233,6 +236,36 @@ def replication_rules_are_added_and_never_removed(new):
         equal(changes(node, same), [])
     node.s3.put_object(Bucket="photos", Key="a", Body=b"a")
     wait("the replica", lambda: remote.s3.list_objects_v2(Bucket="copies")["KeyCount"], interval=0.1)
+
+
+@check
+def a_step_that_keeps_failing_blocks_no_key_and_undoes_no_revocation(new):
+    node, remote = new(), new()
+    text = SMALL.replace("versioning = true", "anonymous = 'read'\nreplication = [{ target = 'remote' }]")
+    text += f"[targets.remote]\nurl = 'http://{remote.public}'\naccess_key = 'admin'\npassword.env = 'ASHLAR_ROOT_SECRET_KEY'"
+    node.start("--provision", write(node, text), **SECRETS).says("cannot replicate")
+    s3_as(node, "app", SECRETS["APP_SECRET"]).put_object(Bucket="photos", Key="a", Body=b"a")
+    node.s3.delete_bucket_policy(Bucket="photos")
+    remote.start(MINIO_DEFAULT_BUCKETS="photos")
+    node.says("setup.toml was applied")
+    equal(status(node.public, "/photos/a"), 403)
+    assert "setup.toml: create key app" in node.log()
+
+
+@check
+def an_export_keeps_a_deny_and_grants_nothing_to_a_namesake(new):
+    node = new().start().ready()
+    changes(node, "[accounts.team]\nlimits.requests_per_second = 4\n" + "".join(f"buckets.bucket-{n} = {{}}\n" for n in range(10)))
+    (team,) = (one["id"] for one in json.loads(node.ask("account", "ls", "--json"))["accounts"] if one["name"] == "team")
+    changes(node, f"""
+        users.bob.inline_policies.own.Statement = {{ Effect = "Deny", Action = "s3:*", Resource = "arn:aws:s3:::audit-{team}/*" }}
+        users.eve = {{}}
+        buckets.shared.policy.Statement = {{ Effect = "Allow", Action = "s3:GetObject", Resource = "arn:aws:s3:::shared/*", Principal.AWS = "arn:aws:iam::000000000000:user/eve" }}""")
+    node.ask("user", "rm", "eve")
+    changes(node, "[users.eve]")
+    exported = node.ask("export")
+    assert f"audit-{team}/*" in exported and "names a deleted user" in exported, exported
+    equal(changes(node, exported), [])
 
 
 @check

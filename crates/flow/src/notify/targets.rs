@@ -151,28 +151,6 @@ impl Targets {
         Ok(Prepared { target, secrets, old, added })
     }
 
-    /// Adds an operator's target, unless it exists with these settings. Returns whether it has stored anything.
-    pub async fn add_if_changed(
-        &self,
-        name: &TargetName,
-        request: &AddTarget,
-    ) -> Result<bool, ApiError> {
-        let mut secrets = secrets_of(request).map_err(invalid)?;
-        let directory = self.auth.directory().await.map_err(|failure| api_error(failure.into()))?;
-        if let Some(old) = directory.get::<Target>(&name.to_string()) {
-            let stored = self.open(old).await.map_err(api_error)?;
-            secrets.signing_secret =
-                secrets.signing_secret.or_else(|| stored.signing_secret.clone());
-            if old.is_operator_target
-                && (&old.topic, &old.ca_pem) == (&request.topic, &request.ca_pem)
-                && stored == secrets
-            {
-                return Ok(false);
-            }
-        }
-        Box::pin(self.add(&self.auth, name, request, true)).await.map(|_| true)
-    }
-
     /// Removes a target. The caller has checked whether it is in use.
     pub async fn remove(&self, name: &TargetName, is_operator: bool) -> Result<(), ApiError> {
         if name.name == ashlar_types::site::PEER {

@@ -24,7 +24,7 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use execute::{Stopped, apply};
+pub(crate) use execute::{Progress, Stopped, apply};
 pub use minio::DEFAULT_BUCKETS;
 pub(crate) use minio::{directory_buckets, notification_targets};
 pub use references::{BYTES_MAX, Reference};

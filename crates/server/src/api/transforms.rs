@@ -12,7 +12,7 @@ use ashlar_types::notification::{Target, TargetName};
 use ashlar_types::{BucketSetting, SettingKind};
 use std::sync::Arc;
 
-const TRANSFORMS_MAX: usize = 100;
+pub(super) const TRANSFORMS_MAX: usize = 100;
 
 pub(super) fn add(routes: &mut Routes) {
     routes.add(&api::LIST_TRANSFORMS, list);

@@ -5,7 +5,7 @@
 //! and keeps trying.
 
 use super::parts::Parts;
-use crate::api::provision::{self, CONDITION, SetUp, Stopped};
+use crate::api::provision::{self, CONDITION, Progress, SetUp, Stopped};
 use crate::api::services::Services;
 use crate::identity::RootKey;
 use ashlar_admin::Call;
@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a temporary failure may delay a node that must not stay unready.
-const PATIENCE: Duration = Duration::from_secs(20);
+const DELAY_MAX: Duration = Duration::from_secs(20);
 const READINESS_POLL: Duration = Duration::from_millis(20);
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -24,6 +24,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 struct Job {
     set_up: SetUp,
     kind: Kind,
+    progress: Progress,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,7 +48,8 @@ pub(super) fn prepare(parts: &Parts, declared: Vec<SetUp>) -> Pending {
         (Kind::Declared, declared),
         (Kind::Directory, directories.unwrap_or_default()),
     ] {
-        jobs.extend(set_ups.into_iter().map(|set_up| Job { set_up, kind }));
+        let job = |set_up| Job { set_up, kind, progress: Progress::new(&parts.services) };
+        jobs.extend(set_ups.into_iter().map(job));
     }
     let pending = Pending { services: parts.services.clone(), call: parts.api.own_call(), jobs };
     if !pending.jobs.is_empty() {
@@ -76,7 +78,7 @@ impl Pending {
         self.await_cluster().await;
         let Services { host, readiness, .. } = &*self.services.clone();
         readiness.set(CONDITION, false, "applying");
-        let (deadline, mut pause) = (host.clock.now() + PATIENCE, FIRST_PAUSE);
+        let (deadline, mut pause) = (host.clock.now() + DELAY_MAX, FIRST_PAUSE);
         let (mut is_released, mut last) = (false, String::new());
         while let Some(stopped) = Box::pin(self.round()).await {
             let is_paused = matches!(stopped, Stopped::Paused);
@@ -109,7 +111,7 @@ impl Pending {
     /// The first secret creates the master key, which needs the cluster's disks.
     async fn await_cluster(&self) {
         let Services { host, readiness, is_setting_up, .. } = &*self.services;
-        let deadline = host.clock.now() + PATIENCE;
+        let deadline = host.clock.now() + DELAY_MAX;
         while !readiness.is_ready_except(CONDITION) {
             // During an outage, the set-up is no reason to refuse clients or to restart the process.
             if self.has_run_before() && host.clock.now() >= deadline {
@@ -123,18 +125,16 @@ impl Pending {
     /// Tries each job once, and returns the most important failure of those that remain.
     async fn round(&mut self) -> Option<Stopped> {
         let (mut failure, mut index) = (None, 0);
-        while let Some(Job { set_up, kind }) = self.jobs.get(index) {
-            let name = &set_up.name;
-            match provision::apply(&self.services, &self.call, set_up, false).await {
-                Ok(changes) => {
-                    for change in &changes {
-                        let warning = change.warning.as_ref().map(|it| format!("; {it}"));
-                        tracing::info!(
-                            "{name}: {}{}",
-                            change.description,
-                            warning.unwrap_or_default()
-                        );
-                    }
+        while let Some(Job { set_up, kind, progress }) = self.jobs.get_mut(index) {
+            let result =
+                provision::apply(&self.services, &self.call, set_up, false, progress).await;
+            let (name, changes) = (&set_up.name, std::mem::take(&mut progress.changes));
+            for change in &changes {
+                let warning = change.warning.as_ref().map(|it| format!("; {it}"));
+                tracing::info!("{name}: {}{}", change.description, warning.unwrap_or_default());
+            }
+            match result {
+                Ok(()) => {
                     let state = if changes.is_empty() { "is unchanged" } else { "was applied" };
                     tracing::info!("{name} {state}");
                 }

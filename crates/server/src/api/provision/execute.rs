@@ -21,9 +21,14 @@ use ashlar_types::site::{Site, SiteRole};
 use http::Method;
 use http::header::{CONTENT_LENGTH, HOST};
 use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
 use std::sync::Weak;
+use std::time::Duration;
 
 const PROBLEMS_SHOWN_MAX: usize = 20;
+const SLOW_DOWN: &str = "SlowDown";
+const THROTTLED_PAUSE: Duration = Duration::from_millis(250);
+const THROTTLED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a set-up has not been applied.
 pub(crate) enum Stopped {
@@ -51,41 +56,59 @@ impl From<Stopped> for ApiError {
             Stopped::Failed(error, 0) => error,
             // Every other status promises that nothing has changed.
             Stopped::Failed(error, made) => Self::unknown(format!(
-                "{error}; {made} earlier changes were made, and applying the file again continues from there"
+                "{error}; the changes before it were made ({made}) and those after it were not; applying the file again continues from there"
             )),
         }
     }
 }
 
-/// Returns the changes that were made, or that a dry run would make.
+/// What the attempts to apply one set-up have in common.
+pub(crate) struct Progress {
+    /// The changes that were made, or that a dry run would make. The caller takes them.
+    pub(crate) changes: Vec<Change>,
+    /// What is left of the first valid plan. Later attempts make no other change, or a step that keeps failing would
+    /// make them undo every revocation.
+    remaining: Option<BTreeSet<String>>,
+    started_ms: u64,
+}
+
+impl Progress {
+    pub(crate) fn new(services: &Services) -> Self {
+        Self { changes: Vec::new(), remaining: None, started_ms: services.host.clock.wall_ms() }
+    }
+}
+
 pub(crate) async fn apply(
     services: &Services,
     call: &Call,
     set_up: &SetUp,
     is_dry_run: bool,
-) -> Result<Vec<Change>, Stopped> {
+    progress: &mut Progress,
+) -> Result<(), Stopped> {
     let run = Run { services, call, set_up };
-    let mut steps = run.plan().await?;
+    run.authorize()?;
+    let mut steps = run.plan(progress).await?;
     if is_dry_run {
-        return Ok(steps.into_iter().map(|step| step.change).collect());
+        progress.changes.extend(steps.into_iter().map(|step| step.change));
+        return Ok(());
     }
-    let mut made = Vec::new();
+    progress.remaining.get_or_insert_with(|| steps.iter().map(Step::id).collect());
     // Each further round follows a new account, or a step that someone else has made.
     for _ in 0..=steps.len() {
-        let Some(interruption) = run.execute(&steps, &mut made).await else { return Ok(made) };
-        let replanned = run.plan().await;
+        let Some(interruption) = run.execute(&steps, progress).await else { return Ok(()) };
+        let (replanned, made) = (run.plan(progress).await, progress.changes.len());
         if let Err((change, error)) = interruption
             && replanned.as_ref().ok().is_none_or(|it| it.iter().any(|step| step.change == *change))
         {
             let problem =
                 Problem::new(change.line, format!("cannot {}: {error}", change.description));
             let error = ApiError { message: problem.in_file(&set_up.name), ..error };
-            return Err(Stopped::Failed(error, made.len()));
+            return Err(Stopped::Failed(error, made));
         }
-        steps = replanned.map_err(|stopped| Stopped::Failed(stopped.into(), made.len()))?;
+        steps = replanned.map_err(|stopped| Stopped::Failed(stopped.into(), made))?;
     }
     let error = ApiError::unavailable("someone else keeps changing the set-up");
-    Err(Stopped::Failed(error, made.len()))
+    Err(Stopped::Failed(error, progress.changes.len()))
 }
 
 struct Run<'a> {
@@ -95,9 +118,28 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    async fn plan(&self) -> Result<Vec<Step>, Stopped> {
+    /// Needed even if nothing changes, because an empty plan confirms the secrets in the file.
+    fn authorize(&self) -> Result<(), ApiError> {
+        let require = |line: usize, action: &str| {
+            self.call
+                .authorize_cluster(action)
+                .map_err(|it| self.invalid(&[Problem::new(line, it)]))
+        };
+        for account in &self.set_up.declaration.accounts {
+            if account.name.is_some() {
+                require(account.line, MANAGE_ACCOUNTS)?;
+            }
+            if let Some(target) = account.targets.first() {
+                require(target.line, targets::MANAGE_OPERATOR_TARGETS)?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn plan(&self, progress: &Progress) -> Result<Vec<Step>, Stopped> {
         let (declaration, call) = (&self.set_up.declaration, self.call);
-        let state = Box::pin(State::of(self.services, declaration)).await?;
+        let mut state = Box::pin(State::of(self.services, declaration)).await?;
+        state.started_ms = progress.started_ms;
         if state.directory.is_paused() {
             return Err(Stopped::Paused);
         }
@@ -106,14 +148,19 @@ impl Run<'_> {
             return Err(Stopped::Secondary);
         }
         let origin = Origin { now_ms: state.now_ms, ..call.origin };
-        let steps =
-            plan(declaration, state, &call.caller, origin).map_err(|it| self.invalid(&it))?;
+        let (declaration, caller) = (declaration.clone(), call.caller.clone());
+        let planning = move || plan(&declaration, state, &caller, origin);
+        let planned = self.services.host.tasks.run_blocking(planning).await;
+        let mut steps = planned.map_err(|it| self.invalid(&it))?;
+        if let Some(remaining) = &progress.remaining {
+            steps.retain(|step| remaining.contains(&step.id()));
+        }
         let mut problems = Vec::new();
         for step in &steps {
             match Box::pin(self.check(step)).await {
                 Err(error) if error.status >= 500 => return Err(error.into()),
                 checked => {
-                    problems.extend(checked.err().map(|it| Problem::new(step.change.line, it)))
+                    problems.extend(checked.err().map(|it| Problem::new(step.change.line, it)));
                 }
             }
         }
@@ -132,21 +179,16 @@ impl Run<'_> {
     /// The checks that the planner cannot make.
     async fn check(&self, step: &Step) -> Result<(), ApiError> {
         let (services, call) = (self.services, self.call);
-        if step.account.is_some() {
-            call.authorize_cluster(MANAGE_ACCOUNTS)?;
-        }
         match &step.action {
             Action::Admin(Spec { scope: Scope::Cluster, action, .. }, _) => {
                 call.authorize_cluster(action)
             }
-            Action::CreateAccount(_) => call.authorize_cluster(MANAGE_ACCOUNTS),
             Action::AddTarget(request) => {
                 let directory = services.auth.last_known();
                 let account =
                     accounts::find(&directory, step.account.as_deref().unwrap_or(FIRST_ACCOUNT));
                 let name = TargetName::new(account.map_or("", |it| &it.id), &request.name);
-                let is_operator = call.authorize_cluster(targets::MANAGE_OPERATOR_TARGETS).is_ok();
-                services.targets.check(&name, request, is_operator).await
+                services.targets.check(&name, request, true).await
             }
             &Action::SetProfile { id, profile, accept, .. } => {
                 call.authorize_cluster(buckets::SET_PROFILE.spec.action)?;
@@ -157,7 +199,10 @@ impl Run<'_> {
                     refusals.replace("pass --accept", "run `ashlar bucket profile --accept`");
                 if refusals.is_empty() { Ok(()) } else { Err(ApiError::conflict(refusals)) }
             }
-            Action::Admin(..) | Action::AdminAsOwner(..) | Action::S3 { .. } => Ok(()),
+            Action::Admin(..)
+            | Action::AdminAsOwner(..)
+            | Action::CreateAccount(_)
+            | Action::S3 { .. } => Ok(()),
         }
     }
 
@@ -165,17 +210,34 @@ impl Run<'_> {
     async fn execute<'s>(
         &self,
         steps: &'s [Step],
-        made: &mut Vec<Change>,
+        progress: &mut Progress,
     ) -> Option<Result<(), (&'s Change, ApiError)>> {
         let creates_account = |step: &&Step| matches!(step.action, Action::CreateAccount(_));
         let accounts = steps.iter().take_while(creates_account).count();
         for step in if accounts > 0 { &steps[..accounts] } else { steps } {
-            if let Err(error) = Box::pin(self.step(step)).await {
+            if let Err(error) = self.step_within_limits(step).await {
                 return Some(Err((&step.change, error)));
             }
-            made.push(step.change.clone());
+            progress.changes.push(step.change.clone());
+            if let Some(remaining) = &mut progress.remaining {
+                remaining.remove(&step.id());
+            }
         }
         (accounts > 0).then_some(Ok(()))
+    }
+
+    /// The steps count towards the rate limit of their account, which the file itself may have set.
+    async fn step_within_limits(&self, step: &Step) -> Result<(), ApiError> {
+        let clock = &self.services.host.clock;
+        let deadline = clock.now() + THROTTLED_TIMEOUT;
+        loop {
+            match Box::pin(self.step(step)).await {
+                Err(error) if error.code == SLOW_DOWN && clock.now() < deadline => {
+                    clock.sleep(THROTTLED_PAUSE).await;
+                }
+                result => return result,
+            }
+        }
     }
 
     async fn step(&self, step: &Step) -> Result<(), ApiError> {
@@ -246,6 +308,9 @@ impl Run<'_> {
             ["Code", "Message"].map(|name| error.raw_text(name).unwrap_or_default());
         Err(match response.status().as_u16() {
             // S3 uses these statuses for an unknown outcome too.
+            500 | 503 if code == SLOW_DOWN => {
+                ApiError { code: code.to_owned(), ..ApiError::unknown(message) }
+            }
             500 | 503 => ApiError::unknown(message),
             status => ApiError::new(status, code, message),
         })

@@ -142,11 +142,14 @@ impl<'a> Exporter<'a> {
         table([("env", Some(name.into())), ("optional", Some(true.into()))])
     }
 
-    /// Replaces the ids of accounts with their names.
+    /// Replaces the ids of accounts with their names, in ARNs and as whole strings. Bucket names may contain ids too.
     fn portable(&self, text: &str) -> String {
         let others = self.state.directory.accounts().filter(|account| account.id != FIRST_ACCOUNT);
         others.fold(text.to_owned(), |text, Account { id, name, .. }| {
-            text.replace(id, &format!("{ACCOUNT_VARIABLE}{name}}}"))
+            [':', '"'].into_iter().fold(text, |text, around| {
+                let variable = format!("{around}{ACCOUNT_VARIABLE}{name}}}{around}");
+                text.replace(&format!("{around}{id}{around}"), &variable)
+            })
         })
     }
 }

@@ -86,7 +86,7 @@ pub(crate) fn notification_targets(host: &Host) -> Vec<SetUp> {
     }
     let set_up = |request: ashlar_api::targets::AddTarget| {
         let label = format!("the target {} from {PREFIX}*", request.name.escape_debug());
-        let targets = vec![Target { line: 0, request, absent: Vec::new() }];
+        let targets = vec![Target { line: 0, request, absent: Vec::new(), takes_over: true }];
         SetUp::of_first_account(&label, Account { targets, ..Account::default() })
     };
     translation.targets.into_iter().map(set_up).collect()

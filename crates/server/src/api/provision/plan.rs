@@ -7,6 +7,7 @@ mod accounts;
 mod buckets;
 mod documents;
 mod identities;
+mod replication;
 mod targets;
 
 use super::declaration::{Account, Declaration};
@@ -29,6 +30,13 @@ pub(super) struct Step {
     /// The name of the account, unless it is the first.
     pub(super) account: Option<String>,
     pub(super) action: Action,
+}
+
+impl Step {
+    /// The same in every plan that has this step.
+    pub(super) fn id(&self) -> String {
+        format!("{}:{}", self.change.line, self.change.description)
+    }
 }
 
 pub(super) enum Action {
@@ -59,6 +67,8 @@ struct Planner<'a> {
     account: (Option<String>, String),
     last_id: Cell<u64>,
     steps: Vec<Step>,
+    /// Steps that wait for the end of the current phase.
+    removals: Vec<Step>,
     problems: Vec<Problem>,
 }
 
@@ -76,26 +86,32 @@ pub(super) fn plan(
         account: (None, FIRST_ACCOUNT.to_owned()),
         last_id: Cell::new(0),
         steps: Vec::new(),
+        removals: Vec::new(),
         problems: Vec::new(),
     };
     declaration.accounts.iter().for_each(|account| planner.create_account(account));
-    // Keys come last, so that no application writes to a bucket that is not yet set up.
-    let phases: [fn(&mut Planner<'_>, &Account); 6] = [
+    // Keys follow the buckets, so that no application writes to one that is not yet set up. Replication comes last,
+    // because it needs another cluster, which may itself be waiting for a key of this one.
+    let phases: [fn(&mut Planner<'_>, &Account); 7] = [
         |planner, account| planner.update_account(account),
         |planner, account| planner.identities(account),
         |planner, account| planner.targets(account),
         |planner, account| planner.create_buckets(account),
         |planner, account| planner.update_buckets(account),
         |planner, account| planner.keys(account),
+        |planner, account| planner.replicate_buckets(account),
     ];
+    let accounts = Vec::from_iter(declaration.accounts.iter().filter_map(|account| {
+        let name = account.name.as_deref().unwrap_or(FIRST_ACCOUNT);
+        let found = ashlar_iam::accounts::find(&planner.state.directory, name).ok()?;
+        Some((account, found.id.clone()))
+    }));
     for phase in phases {
-        for account in &declaration.accounts {
-            let name = account.name.as_deref().unwrap_or(FIRST_ACCOUNT);
-            if let Ok(found) = ashlar_iam::accounts::find(&planner.state.directory, name) {
-                planner.account = (account.name.clone(), found.id.clone());
-                phase(&mut planner, account);
-            }
+        for (account, id) in &accounts {
+            planner.account = (account.name.clone(), id.clone());
+            phase(&mut planner, account);
         }
+        planner.steps.append(&mut planner.removals);
     }
     planner.problems.sort_by_key(|problem| problem.line);
     if planner.problems.is_empty() { Ok(planner.steps) } else { Err(planner.problems) }
@@ -113,10 +129,20 @@ impl Planner<'_> {
         self.steps.push(Step { change, account, action });
     }
 
+    /// Plans steps, and with `is_removal` postpones them to the end of the phase.
+    fn ordered(&mut self, is_removal: bool, plan: impl FnOnce(&mut Self)) {
+        let first = self.steps.len();
+        plan(self);
+        if is_removal {
+            self.removals.extend(self.steps.drain(first..));
+        }
+    }
+
     /// Adds a warning to the latest step.
     fn warn(&mut self, warning: &str) {
         if let Some(step) = self.steps.last_mut() {
-            step.change.warning = Some(warning.to_owned());
+            let earlier = step.change.warning.take().map(|it| it + "; ").unwrap_or_default();
+            step.change.warning = Some(earlier + warning);
         }
     }
 

@@ -83,6 +83,9 @@ impl<'a, 'b> Resolver<'a, 'b> {
     pub(super) fn policy(&mut self, node: &Node) -> Checked<String> {
         match node.get("Statement") {
             Some(_) => Ok(node.json().to_string()),
+            None if node.text().is_ok_and(|text| !text.contains('{')) => {
+                Err(node.expected(r#"JSON, a table or { file = "PATH" }"#))
+            }
             None => self.text(node),
         }
     }

@@ -1,6 +1,6 @@
 //! The operations that apply and export set-up files.
 
-use super::{SetUp, execute, export};
+use super::{Progress, SetUp, execute, export};
 use crate::api::services::{Routes, Services};
 use ashlar_admin::Call;
 use ashlar_api::ApiError;
@@ -14,10 +14,13 @@ pub(crate) fn add(routes: &mut Routes) {
 
 async fn apply(services: Arc<Services>, call: Call, request: Apply) -> Result<Plan, ApiError> {
     let set_up = SetUp::of_request(&request).map_err(ApiError::invalid)?;
-    let result = Box::pin(execute::apply(&services, &call, &set_up, request.dry_run)).await;
+    let mut progress = Progress::new(&services);
+    let applying = execute::apply(&services, &call, &set_up, request.dry_run, &mut progress);
+    let result = Box::pin(applying).await;
     let suffix = if request.dry_run { " (dry run)" } else { "" };
     call.set_resource(format_args!("{:.512}{suffix}", request.name));
+    result?;
     let mut plan = Plan::default();
-    plan.changes = result?;
+    plan.changes = progress.changes;
     Ok(plan)
 }

@@ -10,6 +10,7 @@ use ashlar_iam::accounts;
 use ashlar_s3::SecretKey;
 use ashlar_types::identity::{AccessKey, FIRST_ACCOUNT, account_of_owner};
 use ashlar_types::notification::{Target, TargetName};
+use ashlar_types::replication::Rule;
 use ashlar_types::{Bucket, BucketId, BucketName, BucketSetting, Profile, SettingKind, Versioning};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use std::collections::BTreeMap;
@@ -19,6 +20,8 @@ const CONCURRENT_BUCKETS: usize = 16;
 #[derive(Default)]
 pub(super) struct State {
     pub(super) now_ms: u64,
+    /// When the first attempt to apply the set-up began.
+    pub(super) started_ms: u64,
     pub(super) directory: Directory,
     pub(super) buckets: BTreeMap<BucketName, StoredBucket>,
     /// By access key. Empty in an export.
@@ -31,6 +34,7 @@ pub(super) struct State {
 pub(super) struct StoredBucket {
     pub(super) id: BucketId,
     pub(super) account: String,
+    pub(super) created_ms: u64,
     pub(super) versioning: Versioning,
     pub(super) settings: Vec<BucketSetting>,
     pub(super) quota_bytes: Option<u64>,
@@ -46,6 +50,7 @@ impl StoredBucket {
         Self {
             id: BucketId(BucketId::SMALL.0 - 1),
             account: account.to_owned(),
+            created_ms: u64::MAX,
             versioning: Versioning::Off,
             settings: Vec::new(),
             quota_bytes: None,
@@ -59,9 +64,28 @@ impl StoredBucket {
     pub(super) fn setting(&self, kind: SettingKind) -> Option<&BucketSetting> {
         self.settings.iter().find(|setting| setting.kind() == kind)
     }
+
+    /// In ascending order of priority. Among equals, the first stored rule wins.
+    pub(super) fn replication_rules(&self) -> Vec<Rule> {
+        let Some(BucketSetting::Replication(setting)) = self.setting(SettingKind::Replication)
+        else {
+            return Vec::new();
+        };
+        let mut rules = Vec::from_iter(setting.rules.iter().rev().cloned());
+        rules.sort_by_key(|rule| rule.priority);
+        rules
+    }
 }
 
 impl State {
+    /// Whether the policy names a user or role that has since been replaced by one of the same name. It does not apply
+    /// to the new one until it is stored again.
+    pub(super) fn has_replaced_principal(&self, principals: &BTreeMap<String, String>) -> bool {
+        principals
+            .iter()
+            .any(|(arn, id)| self.directory.principal_id(arn).is_some_and(|now| now != id))
+    }
+
     /// What `declaration` names.
     pub(super) async fn of(
         services: &Services,
@@ -131,6 +155,7 @@ async fn describe(
         let stored = StoredBucket {
             id: row.bucket,
             account: account_of_owner(&bucket.owner).to_owned(),
+            created_ms: bucket.created_ms,
             versioning: row.versioning,
             settings: client.bucket_settings_at(bucket).await.map_err(failed)?.1,
             quota_bytes: usage.limit,

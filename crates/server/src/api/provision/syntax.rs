@@ -202,7 +202,10 @@ impl Node {
     }
 
     pub(super) fn seconds(&self) -> Checked<u64> {
-        units::seconds(self.json()).map_err(|_| self.expected("a duration such as \"7d\""))
+        // Beside `expire_days`, a bare number would be read as days.
+        let has_unit = self.text().is_ok_and(|text| text.contains(char::is_alphabetic));
+        let seconds = units::seconds(self.json()).ok().filter(|_| has_unit);
+        seconds.ok_or_else(|| self.expected("a duration with its unit, such as \"7d\""))
     }
 
     /// `None` for `false`, which switches a setting off.

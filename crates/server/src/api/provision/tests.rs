@@ -75,6 +75,9 @@ fn a_mistake_names_its_line_and_never_a_secret() {
         ("[buckets.one]\ncors = [{ origin = ['*'] }]", "f:2: unknown key `origin`"),
         ("[buckets.one]\nobject_lock = true\nversioning = false", "f:3: `versioning` must be true"),
         ("[buckets.one]\nanonymous = 'read'\npolicy = false", "f:3: a bucket has either"),
+        ("[buckets.one]\nhistory = '7'", "f:2: `history` must be a duration with its unit"),
+        ("[buckets.one]\npolicy = 'download'", "f:2: use `anonymous`"),
+        ("[policies.p]\ndocument = 'p.json'", "f:2: `document` must be JSON"),
         ("[buckets.one]\nchange_feed = '90m'", "f:2: the retention"),
         ("[buckets.one]\n[accounts.a.buckets.one]", "f:2: this bucket is also declared on line 1"),
         ("[users.app]\n[users.APP]", "f:2: this name is also declared"),
@@ -119,7 +122,7 @@ fn steps_follow_their_dependencies_and_keys_come_last() {
         "create user bob in account team",
         "create target hook",
         "create bucket one",
-        "set versioning of bucket one",
+        "set versioning of bucket one to enabled",
         "set object_lock of bucket one",
         "set notifications of bucket one",
         "set policy of bucket one",
@@ -163,6 +166,7 @@ fn a_change_that_would_discard_data_is_refused() {
         "history = '1h'",
         "history = false",
         "snapshots = { every = '1h', keep = 4 }",
+        "snapshots = { every = '1m', keep = 5 }",
         "change_feed = '1h'",
         "change_feed = false",
         "object_lock = false",
@@ -172,7 +176,7 @@ fn a_change_that_would_discard_data_is_refused() {
         assert!(problems.len() == 1 && problems[0].starts_with("f:2: "), "{setting}: {problems:?}");
     }
     let longer = "[buckets.one]\nhistory = '3h'\nchange_feed = '1d'\nobject_lock = true";
-    assert_eq!(planned(longer, state()), ["set history of bucket one"]);
+    assert_eq!(planned(longer, state()), ["set history of bucket one to 3h"]);
 }
 
 #[test]
@@ -236,14 +240,57 @@ fn an_export_reports_what_it_cannot_express_and_has_no_secret() {
 }
 
 #[test]
-fn default_buckets_never_publish_a_bucket_that_is_in_use() {
+fn default_buckets_never_publish_a_bucket_from_before_the_start() {
     let set_up = |list| SetUp::default_buckets(list, parse("[buckets.own]").ok().as_ref());
     let listed = set_up(" one:download, two;three:none\town:public one,").unwrap().unwrap();
     let created = ["create bucket two", "create bucket three"];
-    assert_eq!(outcome(&listed, with_bucket(|bucket| bucket.is_empty = false)), created);
-    assert_eq!(outcome(&listed, with_bucket(|_| ()))[2..], ["set policy of bucket one"]);
+    let created_at = |ms| State { started_ms: 2, ..with_bucket(|bucket| bucket.created_ms = ms) };
+    assert_eq!(outcome(&listed, created_at(1)), created);
+    assert_eq!(outcome(&listed, created_at(2))[2..], ["set policy of bucket one"]);
     assert!(set_up(" ,").unwrap().is_none());
     for list in ["one:everyone", "No_Name"] {
         assert!(set_up(list).unwrap_err().to_string().contains(list));
     }
+}
+
+#[test]
+fn a_limit_that_the_file_exceeds_is_found_before_any_change() {
+    let text = "quota.buckets = 1\n[buckets.one]\n[buckets.two]";
+    assert_eq!(planned(text, with_bucket(|_| ())), ["f:3: the account may have only 1 buckets"]);
+    let transforms = String::from_iter((0..101).map(|n| format!("t{n:03} = 'hook'\n")));
+    let text = format!("targets.hook.url = 'http://a'\n[buckets.one.transforms]\n{transforms}");
+    assert_eq!(planned(&text, State::default()), ["f:103: a bucket has at most 100 transforms"]);
+}
+
+#[test]
+fn an_expired_key_is_not_created() {
+    let text = KEY.replace("}]", ", expires = 2020-01-31 }]");
+    assert_eq!(planned(&text, State { now_ms: 1 << 41, ..State::default() }), ["create user app"]);
+}
+
+#[test]
+fn replication_rules_keep_their_priorities() {
+    let rules = |list: &str| {
+        format!(
+            "targets.t = {{ url = 'http://a', access_key = 'k' }}\nbuckets.one.replication = [\n{list}]"
+        )
+    };
+    let (all, keep) =
+        ("{ target = 't', deletes = true },\n", "{ target = 't', prefix = 'keep/' },\n");
+    let state = || {
+        let declaration = parse(&rules(&[keep, all].concat())).unwrap().declaration;
+        let mut setting = ashlar_types::replication::Replication::default();
+        for (rule, priority) in declaration.accounts[0].buckets[0].replication.iter().zip([2, 1]) {
+            let mut rule = rule.value.clone();
+            rule.priority = Some(priority);
+            setting.rules.push(rule);
+        }
+        with_bucket(|bucket| bucket.settings = vec![BucketSetting::Replication(setting.into())])
+    };
+    assert_eq!(planned(&rules(&[all, keep].concat()), state()), ["create target t"]);
+    assert!(
+        planned(&rules(&[keep, all].concat()), state())[0].starts_with("f:4: this rule exists")
+    );
+    let text = export::describe(&state(), Vec::new()).text;
+    assert!(text.find("deletes").unwrap() < text.find("keep/").unwrap(), "{text}");
 }

@@ -33,7 +33,7 @@ const KEYS: [&str; 12] = [
 pub(crate) struct Bucket {
     pub(crate) name: BucketName,
     pub(crate) line: usize,
-    /// The declaration does not apply to a bucket that has objects, a policy or another owner.
+    /// The declaration does not apply to a bucket that existed before the node started, or has a policy or another owner.
     pub(crate) is_initial: bool,
     pub(crate) versioning: Option<At<Versioning>>,
     pub(crate) documents: Vec<Declared>,
@@ -155,11 +155,15 @@ fn versioning(node: &Node, documents: &[Declared]) -> Checked<Option<At<Versioni
 
 fn policy(bucket: &Node, resolver: &mut Resolver<'_, '_>) -> Checked<Option<At<Option<String>>>> {
     let named = bucket.located("anonymous", |node| {
-        anonymous::policy(&node.text()?, &bucket.key).ok_or_else(|| node.expected(anonymous::NAMES))
+        let name = node.unless_false(Node::text)?.unwrap_or_else(|| "none".to_owned());
+        anonymous::policy(&name, &bucket.key).ok_or_else(|| node.expected(anonymous::NAMES))
     })?;
     let written = bucket.located("policy", |node| {
         if named.is_some() {
             return Err(node.problem("a bucket has either `policy` or `anonymous`"));
+        }
+        if node.text().is_ok_and(|name| anonymous::policy(&name, &bucket.key).is_some()) {
+            return Err(node.problem("use `anonymous` for a policy that `mc` knows by name"));
         }
         let text = node.unless_false(|node| resolver.policy(node))?;
         if let Some(text) = text.as_ref().filter(|text| !text.contains(ACCOUNT_VARIABLE)) {

@@ -24,6 +24,8 @@ pub(crate) struct Target {
     pub(crate) request: AddTarget,
     /// The optional secrets that were not supplied.
     pub(crate) absent: Vec<(SecretField, Problem)>,
+    /// Whether it also replaces an equal target that is not an operator's.
+    pub(crate) takes_over: bool,
 }
 
 pub(super) fn parse(node: &Node, resolver: &mut Resolver<'_, '_>) -> Checked<Target> {
@@ -51,5 +53,5 @@ pub(super) fn parse(node: &Node, resolver: &mut Resolver<'_, '_>) -> Checked<Tar
     request.access_key = text("access_key")?;
     request.bandwidth_bytes_per_second = node.optional("bandwidth", Node::bytes)?;
     request.name.clone_from(&node.key);
-    Ok(Target { line: node.line, request, absent })
+    Ok(Target { line: node.line, request, absent, takes_over: false })
 }

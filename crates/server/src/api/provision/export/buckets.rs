@@ -4,7 +4,7 @@ use super::{Exporter, number, table};
 use crate::api::provision::documents::{DOCUMENTS, Document, INVENTORY};
 use crate::api::provision::state::StoredBucket;
 use ashlar_types::history::History;
-use ashlar_types::replication::Replication;
+use ashlar_types::replication::Rule;
 use ashlar_types::{BucketName, BucketSetting, Versioning};
 use toml::Value;
 
@@ -32,17 +32,24 @@ impl Exporter<'_> {
             false => self.set("profile", bucket.profile.map(|profile| profile.to_string())),
         }
         bucket.settings.iter().for_each(|setting| self.setting(name, setting));
+        self.replication(name, &bucket.replication_rules());
     }
 
     fn setting(&mut self, bucket: &BucketName, setting: &BucketSetting) {
         match setting {
+            BucketSetting::Policy(policy)
+                if self.state.has_replaced_principal(&policy.principals) =>
+            {
+                self.omit(format_args!(
+                    "the policy of the bucket {bucket}, which names a deleted user or role"
+                ));
+            }
             BucketSetting::Policy(policy) => self.set("policy", Some(self.portable(&policy.text))),
             BucketSetting::ObjectLock(None) => self.set("object_lock", Some(true)),
             BucketSetting::History(history) => self.history(history),
             BucketSetting::ChangeFeed(feed) => {
-                self.set("change_feed", Some(duration(feed.retention().as_secs())))
+                self.set("change_feed", Some(duration(feed.retention().as_secs())));
             }
-            BucketSetting::Replication(replication) => self.replication(bucket, replication),
             BucketSetting::Transforms(all) => {
                 let entries =
                     all.iter().map(|(name, target)| (name.clone(), target.as_str().into()));
@@ -55,6 +62,8 @@ impl Exporter<'_> {
                 self.set(INVENTORY.key(), Some(values));
             }
             BucketSetting::Notifications(setting) if setting.rules.is_empty() => {}
+            // Written after the other settings.
+            BucketSetting::Replication(_) => {}
             // The server's own records, which have no effect on a copy.
             BucketSetting::MfaDeleteDisabled(())
             | BucketSetting::QuotaPending(())
@@ -99,9 +108,9 @@ impl Exporter<'_> {
         self.set("snapshots", schedule);
     }
 
-    fn replication(&mut self, bucket: &BucketName, replication: &Replication) {
+    fn replication(&mut self, bucket: &BucketName, stored: &[Rule]) {
         let mut rules = Vec::new();
-        for rule in &replication.rules {
+        for rule in stored {
             if !(rule.is_enabled && rule.sends_markers && rule.tags.is_empty()) {
                 self.omit(format_args!("the replication rule {} of the bucket {bucket}", rule.id));
                 continue;
@@ -113,9 +122,8 @@ impl Exporter<'_> {
                 ("deletes", rule.sends_deletes.then_some(true.into())),
                 ("storage_class", rule.storage_class.as_deref().map(Value::from)),
             ]);
-            if !rules.contains(&rule) {
-                rules.push(rule);
-            }
+            rules.retain(|lower| *lower != rule);
+            rules.push(rule);
         }
         self.set("replication", Some(rules).filter(|rules| !rules.is_empty()));
     }

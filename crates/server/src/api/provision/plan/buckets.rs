@@ -4,17 +4,26 @@ use super::{Action, Planner};
 use crate::api::provision::declaration::{Account, Bucket};
 use crate::api::provision::state::StoredBucket;
 use crate::api::provision::syntax::At;
-use ashlar_api::{buckets, changes, compression, history, replication, transforms};
-use ashlar_types::history::History;
-use ashlar_types::notification::Target;
-use ashlar_types::replication::Rule;
+use crate::api::transforms::TRANSFORMS_MAX;
+use ashlar_api::{buckets, changes, compression, history, transforms};
+use ashlar_types::account_quota::Resource;
+use ashlar_types::history::{History, Schedule};
 use ashlar_types::storage_policy::Compression;
 use ashlar_types::{BucketSetting, SettingKind, Versioning};
+use bytesize::ByteSize;
 use http::Method;
+use humantime::format_duration;
 use serde_json::json;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::Duration;
 
 impl Planner<'_> {
     pub(super) fn create_buckets(&mut self, account: &Account) {
+        let declared =
+            account.quota.as_ref().and_then(|it| it.value.get(&Resource::Buckets).copied());
+        let limit = declared
+            .unwrap_or_else(|| self.state.directory.limit(self.account_id(), Resource::Buckets));
         for Bucket { name, line, is_initial, .. } in &account.buckets {
             match self.state.buckets.get(name) {
                 Some(stored) if stored.account == self.account_id() || *is_initial => continue,
@@ -24,6 +33,9 @@ impl Planner<'_> {
                         format_args!("the bucket {name} belongs to another account"),
                     );
                     continue;
+                }
+                None if account.buckets.len() as u64 > limit => {
+                    self.refuse(*line, format_args!("the account may have only {limit} buckets"));
                 }
                 None => {}
             }
@@ -47,7 +59,9 @@ impl Planner<'_> {
     pub(super) fn update_buckets(&mut self, account: &Account) {
         for bucket in &account.buckets {
             let Some(stored) = self.state.buckets.get(&bucket.name).cloned() else { continue };
-            let is_used = !stored.is_empty || stored.setting(SettingKind::Policy).is_some();
+            // The policy of an older bucket may have been removed on purpose.
+            let is_used = stored.created_ms < self.state.started_ms
+                || stored.setting(SettingKind::Policy).is_some();
             if stored.account != self.account_id() || (bucket.is_initial && is_used) {
                 continue;
             }
@@ -57,7 +71,6 @@ impl Planner<'_> {
             self.change_feed(bucket, &stored);
             bucket.documents.iter().for_each(|declared| self.document(bucket, &stored, declared));
             self.transforms(bucket, &stored);
-            self.replication(bucket, &stored);
             // Last, because it may deny the other changes.
             self.bucket_policy(bucket, &stored);
         }
@@ -68,27 +81,43 @@ impl Planner<'_> {
         self.push(line, format_args!("set {key} of bucket {}", bucket.name), action);
     }
 
+    fn set_to(
+        &mut self,
+        line: usize,
+        bucket: &Bucket,
+        key: &str,
+        value: impl Display,
+        action: Action,
+    ) {
+        self.push(line, format_args!("set {key} of bucket {} to {value}", bucket.name), action);
+    }
+
     fn storage(&mut self, bucket: &Bucket, stored: &StoredBucket) {
         let name = bucket.name.as_str();
         if let Some((line, profile)) = changed(bucket.profile.as_ref(), &stored.profile) {
             // A file cannot lower the fault tolerance of existing objects.
             let (id, accept) = (stored.id, stored.is_empty);
             let action = Action::SetProfile { bucket: bucket.name.clone(), id, profile, accept };
-            self.set(line, bucket, "profile", action);
+            let shown = profile.map_or_else(|| "default".to_owned(), |it| it.to_string());
+            self.set_to(line, bucket, "profile", shown, action);
             if !stored.is_empty {
                 self.warn("its objects will be re-encoded");
             }
         }
         if let Some((line, bytes)) = changed(bucket.quota_bytes.as_ref(), &stored.quota_bytes) {
             let body = json!({"bucket": name, "quota_bytes": bytes});
-            self.set(line, bucket, "quota", Action::Admin(buckets::SET_QUOTA.spec, body));
+            let shown = bytes.map_or_else(|| "none".to_owned(), |it| ByteSize(it).to_string());
+            self.set_to(line, bucket, "quota", shown, Action::Admin(buckets::SET_QUOTA.spec, body));
+            if bytes == Some(0) {
+                self.warn("the bucket will accept no data; `false` removes the quota");
+            }
         }
         if let Some((line, wanted)) = changed(bucket.compression.as_ref(), &stored.compression) {
             let encrypted = wanted.0 == Some(Compression::ZstdWithEncrypted);
             let setting = if encrypted { "zstd" } else { wanted.name() };
             let body = json!({"bucket": name, "compression": setting, "encrypted": encrypted});
             let action = Action::Admin(compression::SET_COMPRESSION.spec, body);
-            self.set(line, bucket, "compression", action);
+            self.set_to(line, bucket, "compression", wanted.name(), action);
         }
     }
 
@@ -109,7 +138,13 @@ impl Planner<'_> {
         let path = format!("/{}?versioning", bucket.name);
         let body =
             format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
-        self.set(line, bucket, "versioning", Action::S3 { method: Method::PUT, path, body });
+        self.set_to(
+            line,
+            bucket,
+            "versioning",
+            status.to_lowercase(),
+            Action::S3 { method: Method::PUT, path, body },
+        );
         if stored.versioning == Versioning::On {
             self.warn("objects written from now on keep no earlier versions");
         }
@@ -128,10 +163,11 @@ impl Planner<'_> {
             ),
             Some((line, keep_ms)) => {
                 let body = json!({"bucket": name, "keep_seconds": keep_ms / 1000});
-                self.set(
+                self.set_to(
                     line,
                     bucket,
                     "history",
+                    format_duration(Duration::from_millis(keep_ms)),
                     Action::AdminAsOwner(history::SET_WINDOW.spec, body),
                 );
             }
@@ -145,6 +181,13 @@ impl Planner<'_> {
         let kept = taken.count().max(current.schedule.map_or(0, |old| old.keep));
         if schedule.is_some_and(|new| new.keep < kept) {
             let message = "a lower `keep` would remove snapshots; to do that, use `ashlar bucket snapshot schedule`";
+            return self.refuse(line, message);
+        }
+        let span = |it: Schedule| it.every_ms.saturating_mul(it.keep as u64);
+        // The snapshots of a schedule that was switched off may cover any time.
+        let covered = current.schedule.map_or(if kept > 0 { u64::MAX } else { 0 }, span);
+        if schedule.is_some_and(|new| span(new) < covered) {
+            let message = "this schedule would remove existing snapshots sooner; to do that, use `ashlar bucket snapshot schedule`";
             return self.refuse(line, message);
         }
         let schedule =
@@ -165,10 +208,11 @@ impl Planner<'_> {
             ),
             Some((line, hours)) => {
                 let body = json!({"bucket": bucket.name.as_str(), "retention_hours": hours});
-                self.set(
+                self.set_to(
                     line,
                     bucket,
                     "change_feed",
+                    format_args!("{}h", hours.unwrap_or_default()),
                     Action::AdminAsOwner(changes::SET_FEED.spec, body),
                 );
             }
@@ -177,49 +221,22 @@ impl Planner<'_> {
     }
 
     fn transforms(&mut self, bucket: &Bucket, stored: &StoredBucket) {
+        let mut all = match stored.setting(SettingKind::Transforms) {
+            Some(BucketSetting::Transforms(all)) => all.clone(),
+            _ => BTreeMap::new(),
+        };
         for At { line, value: (name, target) } in &bucket.transforms {
-            if let Some(BucketSetting::Transforms(all)) = stored.setting(SettingKind::Transforms)
-                && all.get(name) == Some(target)
-            {
+            if all.insert(name.clone(), target.clone()).as_ref() == Some(target) {
                 continue;
+            }
+            if all.len() > TRANSFORMS_MAX {
+                let message = format!("a bucket has at most {TRANSFORMS_MAX} transforms");
+                return self.refuse(*line, message);
             }
             self.require_target(*line, &[target], "transforms", |kind| kind == "webhook");
             let body = json!({"bucket": bucket.name.as_str(), "name": name, "target": target});
             let action = Action::AdminAsOwner(transforms::SET_TRANSFORM.spec, body);
             self.set(*line, bucket, &format!("transform {name}"), action);
-        }
-    }
-
-    /// Never removes a rule, because that would discard its backlog.
-    fn replication(&mut self, bucket: &Bucket, stored: &StoredBucket) {
-        let current = match stored.setting(SettingKind::Replication) {
-            Some(BucketSetting::Replication(setting)) => &setting.rules[..],
-            _ => &[],
-        };
-        for At { line, value: rule } in &bucket.replication {
-            let is_same = |old: &Rule| {
-                let mut old = old.clone();
-                (old.id, old.priority, old.is_legacy) = (String::new(), None, false);
-                old.prefix.take_if(|prefix| prefix.is_empty());
-                old == *rule
-            };
-            if current.iter().any(is_same) {
-                continue;
-            }
-            self.require_target(*line, &[&rule.target], "replicas", |kind| kind == Target::STORE);
-            let destination = format!("{}/{}", rule.target, rule.bucket);
-            let body = json!({
-                "bucket": bucket.name.as_str(),
-                "destination": destination,
-                "prefix": rule.prefix,
-                "deletes": rule.sends_deletes,
-                "storage_class": rule.storage_class,
-            });
-            let description = format!("replicate bucket {} to {destination}", bucket.name);
-            self.push(*line, description, Action::AdminAsOwner(replication::ADD_RULE.spec, body));
-            if rule.sends_deletes {
-                self.warn("deletions are repeated at the destination");
-            }
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::api::provision::declaration::Bucket;
 use crate::api::provision::documents::Declared;
 use crate::api::provision::state::StoredBucket;
 use crate::api::provision::syntax::At;
-use crate::api::provision::{Checked, Problem};
+use crate::api::provision::{Checked, Problem, anonymous};
 use ashlar_policy::Policy;
 use ashlar_types::encryption::{DefaultEncryption, KeyName};
 use ashlar_types::keyring::NamedKey;
@@ -55,6 +55,12 @@ impl Planner<'_> {
             })
         {
             self.warn("these rules delete objects as they expire, including existing ones");
+        }
+        if let Some(BucketSetting::ObjectLock(retention)) = &declared.setting {
+            self.warn("object lock cannot be switched off");
+            if retention.is_some() {
+                self.warn("new objects cannot be deleted until their retention ends");
+            }
         }
     }
 
@@ -116,23 +122,32 @@ impl Planner<'_> {
             return;
         };
         let Some(body) = self.expand(line, text) else { return };
-        // A policy does not apply to a later user with the same name until it is stored again.
-        let is_bound = |(arn, id): (&String, &String)| {
-            self.state.directory.principal_id(arn).is_none_or(|now| now == id)
+        let is_same = match current {
+            Some(BucketSetting::Policy(old)) if is_same_policy(&old.text, &body) => {
+                if !self.state.has_replaced_principal(&old.principals) {
+                    return;
+                }
+                true
+            }
+            _ => false,
         };
-        if let Some(BucketSetting::Policy(old)) = current
-            && is_same_policy(&old.text, &body)
-            && old.principals.iter().all(is_bound)
-        {
-            return;
-        }
         let checked = self.check_policy(bucket, stored, &body);
         let Some(policy) = self.note(checked.map_err(|error| Problem::new(line, error))) else {
             return;
         };
+        let is_named =
+            |name| anonymous::policy(name, bucket.name.as_str()).flatten().as_ref() == Some(&body);
+        let is_writable = is_named("upload") || is_named("public");
         self.set(line, bucket, "policy", Action::S3 { method: Method::PUT, path, body });
-        if policy.is_public() {
+        if is_writable {
+            self.warn("anyone can write and delete objects without a key");
+        } else if policy.is_public() {
             self.warn("it allows access without a key");
+        }
+        if is_same {
+            self.warn("it will apply to a new user or role that has the name of a deleted one");
+        } else if current.is_some() {
+            self.warn("it replaces the current policy");
         }
     }
 

@@ -1,6 +1,7 @@
 //! Plans policies, groups, users, access keys and KMS keys.
 //!
-//! Additions precede removals, so that a running application keeps its access and a replaced Deny never lapses.
+//! Additions precede removals, so that a running application keeps its access and a replaced Deny never lapses. Inline
+//! policies and groups, which tend to restrict, precede attached policies.
 
 use super::{Action, Planner, is_same_policy};
 use crate::api::provision::declaration::{Account, Holder, Key, KmsKey, Policy};
@@ -22,7 +23,8 @@ impl Planner<'_> {
                 let create = |tx: &mut Transaction<'_>| tx.create_group(name, "/");
                 self.change_identity(*line, format_args!("create group {name}"), call, create);
             }
-            self.permissions::<Group>(group);
+            self.inline_policies::<Group>(group);
+            self.attachments::<Group>(group);
         }
         for user @ Holder { name, line, .. } in &account.users {
             if self.state.directory.named::<User>(self.account_id(), name).is_none() {
@@ -30,8 +32,9 @@ impl Planner<'_> {
                 let create = |tx: &mut Transaction<'_>| tx.create_user(name, "/", Tags::new());
                 self.change_identity(*line, format_args!("create user {name}"), call, create);
             }
-            self.permissions::<User>(user);
+            self.inline_policies::<User>(user);
             self.memberships(user);
+            self.attachments::<User>(user);
         }
         account.kms_keys.iter().for_each(|key| self.kms_key(key));
     }
@@ -49,14 +52,13 @@ impl Planner<'_> {
         self.change_identity(*line, format_args!("{verb} policy {name}"), call, put);
     }
 
-    fn permissions<T: ashlar_iam::Holder>(&mut self, declared: &Holder) {
+    fn permissions<T: ashlar_iam::Holder>(&self, declared: &Holder) -> Option<Permissions> {
         let stored = self.state.directory.named::<T>(self.account_id(), &declared.name);
-        let Some(Permissions { inline, attached }) = stored.map(T::permissions).cloned() else {
-            return;
-        };
-        if let Some(policies) = &declared.policies {
-            self.attachments::<T>(&declared.name, policies, &attached);
-        }
+        stored.map(T::permissions).cloned()
+    }
+
+    fn inline_policies<T: ashlar_iam::Holder>(&mut self, declared: &Holder) {
+        let Some(Permissions { inline, .. }) = self.permissions::<T>(declared) else { return };
         let Some(At { line, value: policies }) = &declared.inline_policies else { return };
         for Policy { name, line, document } in policies {
             if let Some(document) = self.expand(*line, document)
@@ -67,23 +69,21 @@ impl Planner<'_> {
         }
         for name in inline.keys() {
             if !policies.iter().any(|policy| policy.name.eq_ignore_ascii_case(name)) {
-                self.inline_policy::<T>(*line, &declared.name, name, None);
+                self.ordered(true, |it| it.inline_policy::<T>(*line, &declared.name, name, None));
             }
         }
     }
 
-    fn attachments<T: ashlar_iam::Holder>(
-        &mut self,
-        holder: &str,
-        &At { line, value: ref names }: &At<Vec<String>>,
-        attached: &BTreeSet<String>,
-    ) {
+    fn attachments<T: ashlar_iam::Holder>(&mut self, declared: &Holder) {
+        let Some(&At { line, value: ref names }) = declared.policies.as_ref() else { return };
+        let Some(Permissions { attached, .. }) = self.permissions::<T>(declared) else { return };
+        let holder = &declared.name;
         let mut wanted = BTreeSet::new();
         for name in names {
             let Some(name) = self.expand(line, name) else { continue };
             wanted.extend(self.rehearse(line, |tx| tx.unambiguous_policy_arn(&name)));
         }
-        let added = wanted.difference(attached).map(|arn| (arn, true));
+        let added = wanted.difference(&attached).map(|arn| (arn, true));
         let removed = attached.difference(&wanted).map(|arn| (arn, false));
         for (arn, is_added) in added.chain(removed) {
             let (name, label) = (arn.rsplit('/').next().unwrap_or_default(), T::LABEL);
@@ -92,12 +92,9 @@ impl Planner<'_> {
                 false => (iam::DETACH_POLICY.spec, format!("detach policy {name} from")),
             };
             let call = (spec, json!({"policy": arn, label: holder}));
-            self.change_identity(
-                line,
-                format_args!("{description} {label} {holder}"),
-                call,
-                |tx| tx.set_attached::<T>(holder, arn, is_added),
-            );
+            let description = format!("{description} {label} {holder}");
+            let set = |tx: &mut Transaction<'_>| tx.set_attached::<T>(holder, arn, is_added);
+            self.ordered(!is_added, |it| it.change_identity(line, description, call, set));
         }
     }
 
@@ -139,20 +136,23 @@ impl Planner<'_> {
                 false => (groups::REMOVE_MEMBER.spec, format!("remove user {user} from")),
             };
             let call = (spec, json!({"group": group, "user": user}));
-            self.change_identity(*line, format_args!("{description} group {group}"), call, |tx| {
+            let description = format!("{description} group {group}");
+            let set = |tx: &mut Transaction<'_>| {
                 if is_added { tx.add_member(group, user) } else { tx.remove_member(group, user) }
-            });
+            };
+            self.ordered(!is_added, |it| it.change_identity(*line, description, call, set));
         }
     }
 
     fn kms_key(&mut self, &KmsKey { ref name, line, restricted }: &KmsKey) {
         let body = json!({"account": self.account.0, "name": name});
-        let stored = self.state.directory.named::<NamedKey>(self.account_id(), name);
+        let id = NamedKey::id_of(self.account_id(), name);
+        let stored = self.state.directory.get::<NamedKey>(&id);
         let is_restricted =
             stored.is_some_and(|key| self.state.directory.get::<KeyRestriction>(&key.id).is_some());
         if stored.is_none() {
             let key = NamedKey {
-                id: NamedKey::id_of(self.account_id(), name),
+                id,
                 account: self.account_id().to_owned(),
                 name: name.clone(),
                 versions: Vec::new(),
@@ -191,6 +191,8 @@ impl Planner<'_> {
                 return self.refuse(*line, format_args!("the access key {id} has another owner"));
             }
             Some(stored) => self.replace_secret(user, declared, &stored),
+            // A file must not become invalid by growing old.
+            None if declared.expires_ms.flatten().is_some_and(|end| end <= self.state.now_ms) => {}
             None => self.create_key(user, declared),
         }
         let Some(stored) = self.state.directory.get::<AccessKey>(id) else { return };
@@ -230,12 +232,13 @@ impl Planner<'_> {
 
     fn replace_secret(&mut self, user: Option<&str>, declared: &Key, stored: &AccessKey) {
         let Key { id, line, secret: Ok(secret), .. } = declared else { return };
+        let replace = |tx: &mut Transaction<'_>| tx.replace_secret(user, stored);
         if self.state.secrets.get(id).is_some_and(|old| old.expose() == secret.0) {
+            // Only a caller who may replace a secret may learn that a guess was right.
+            self.rehearse(*line, replace);
             return;
         }
         let call = (iam::SET_KEY_SECRET.spec, json!({"access_key": id, "secret_key": secret}));
-        self.change_identity(*line, format_args!("replace the secret of key {id}"), call, |tx| {
-            tx.replace_secret(user, stored)
-        });
+        self.change_identity(*line, format_args!("replace the secret of key {id}"), call, replace);
     }
 }

@@ -16,7 +16,9 @@ impl Planner<'_> {
         let (mut request, name) = (declared.request.clone(), &declared.request.name);
         let id = TargetName::new(self.account_id(), name).to_string();
         let stored = self.state.targets.get(&id);
-        if stored.is_some_and(|stored| is_same(declared, stored.clone())) {
+        let entity = self.state.directory.get::<notification::Target>(&id);
+        let is_taken_over = declared.takes_over && entity.is_some_and(|it| !it.is_operator_target);
+        if !is_taken_over && stored.is_some_and(|stored| is_same(declared, stored.clone())) {
             return;
         }
         let verb = if stored.is_some() { "update" } else { "create" };
