@@ -112,6 +112,8 @@ impl Client {
 
     /// Waits until `node` votes in no range that the directory assigns to others. A range can
     /// complete a move just as the root cancels it, and then needs the target until it has moved back.
+    ///
+    /// The node may not know yet that it votes, or be about to be promoted, so this first waits for it to drop such replicas.
     pub async fn await_no_unlisted_voter(&self, node: NodeId) -> Result<(), Failure> {
         let map = self.map_now().await?;
         let Some(member) = map.nodes.get(&node) else { return Ok(()) };
@@ -120,9 +122,15 @@ impl Client {
             let ranges = self.replicas_now().await?.ranges;
             let Some(status) = self.leaders_at(member).await else { return Ok(()) };
             let unlisted = ranges.iter().filter(|one| !one.has_ended() && !one.names(node));
-            let range = unlisted.map(|one| one.range.id).find(|id| status.may_lead.contains(id));
-            let Some(range) = range else { return Ok(()) };
-            if clock.now() - began > LEAVE_TIMEOUT {
+            let is_late = clock.now() - began > LEAVE_TIMEOUT;
+            // A node with a failing disk may never drop them.
+            let is_needed = |id: &RangeId| {
+                status.may_lead.contains(id) || (!is_late && status.holds.contains(id))
+            };
+            let Some(range) = unlisted.map(|one| one.range.id).find(is_needed) else {
+                return Ok(());
+            };
+            if is_late {
                 let reason =
                     format!("{node} is still a voter of {range}: keep it running and try again");
                 return Err(Failure::Unavailable { reason });
