@@ -19,13 +19,13 @@ const EMULATED: &str = "jepsen/clients/emulated.py";
 /// stores bytes, and the data of each release, which was written on x86-64.
 const EMULATED_TESTS: [(&str, &str); 4] = [
     (
-        "--lib -p ashlar-types -p ashlar-placement -p ashlar-erasure -p ashlar-crc -p ashlar-md5 -p ashlar-compress -p ashlar-crypto -p ashlar-catalog",
+        "--lib -p ashlar-types -p ashlar-placement -p ashlar-erasure -p ashlar-crc -p ashlar-md5 -p ashlar-compress -p ashlar-crypto",
         "",
     ),
     ("--test encryption -p ashlar-crypto", ""),
     (
-        "--lib -p ashlar-wal -p ashlar-map -p ashlar-store -p ashlar-meta -p ashlar-client -p ashlar-s3 -p ashlar-flow -p ashlar-server",
-        "format index:: old_disks:: codec:: snapshot:: archive:: frames:: checksum:: site::protocol:: kept_map:: sealed:: record:: backup::",
+        "--lib -p ashlar-catalog -p ashlar-wal -p ashlar-map -p ashlar-store -p ashlar-meta -p ashlar-client -p ashlar-s3 -p ashlar-flow -p ashlar-server",
+        "format bytes:: cursor:: index:: old_disks:: codec:: snapshot:: archive:: frames:: checksum:: site::protocol:: kept_map:: sealed:: record:: backup::",
     ),
     ("--test binary", "release::data::"),
 ];
