@@ -65,6 +65,12 @@ pub async fn change_replicas(client: &Client, asked: &ChangeReplicas) -> Result<
             client.root(RootOp::DrainReplicas { node, drain }).await.map(|_| ())
         }
         ChangeReplicas::RemoveNode(node) => {
+            // Left to the root, this check would pass if a move to the node were cancelled after the wait below.
+            let ranges = client.replicas_now().await?.ranges;
+            if let Some(one) = ranges.iter().find(|one| one.names(node)) {
+                let what = format!("a replica of {}", one.range.id);
+                return Err(Failure::Root(RootRefusal::NodeInUse { node, what }));
+            }
             client.await_no_unlisted_voter(node).await?;
             client.root(RootOp::RemoveNode(node)).await?;
             client.want_map();
