@@ -113,8 +113,9 @@ def the_image_runs_on_x86_64(directory):
     with container("x86_64", "infinity") as name:
         run("docker", "start", name)
         enter = "nsenter", "--target", run("docker", "inspect", "--format={{.State.Pid}}", name).strip()
-        # As the manual says, removing the container replaces the last step.
-        quick_start(directory, ["docker", "exec", name, "ashlar"], (*enter, "--net"), steps=QUICK_START[:-1])
+        # The signal ends only Docker's client. As the manual says, removing the container stops the demo.
+        steps = [*QUICK_START[:-1], "kill -KILL $demo"]
+        quick_start(directory, ["docker", "exec", name, "ashlar"], (*enter, "--net"), steps=steps)
 
 
 @check
