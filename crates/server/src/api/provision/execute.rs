@@ -1,7 +1,7 @@
 //! Plans a set-up, and runs its steps as admin and S3 operations of the caller.
 //!
 //! There is no lock, because several nodes may apply the same file at once. When a step fails, the plan is made again,
-//! and the failure counts only if the step is still needed.
+//! and the failure counts only if the step is still needed or its outcome is unknown.
 
 use super::plan::{Action, Step, plan};
 use super::state::State;
@@ -26,6 +26,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 const PROBLEMS_SHOWN_MAX: usize = 20;
+const OUTCOME_UNKNOWN: u16 = 504;
 const SLOW_DOWN: &str = "SlowDown";
 const THROTTLED_PAUSE: Duration = Duration::from_millis(250);
 const THROTTLED_TIMEOUT: Duration = Duration::from_secs(5);
@@ -92,13 +93,16 @@ pub(crate) async fn apply(
         progress.changes.extend(steps.into_iter().map(|step| step.change));
         return Ok(());
     }
-    progress.remaining.get_or_insert_with(|| steps.iter().map(Step::id).collect());
     // Each further round follows a new account, or a step that someone else has made.
     for _ in 0..=steps.len() {
         let Some(interruption) = run.execute(&steps, progress).await else { return Ok(()) };
         let (replanned, made) = (run.plan(progress).await, progress.changes.len());
+        let is_needed = |change: &Change| {
+            replanned.as_ref().ok().is_none_or(|it| it.iter().any(|step| step.change == *change))
+        };
+        // A change with an unknown outcome can be visible here before it is archived or has reached every gateway.
         if let Err((change, error)) = interruption
-            && replanned.as_ref().ok().is_none_or(|it| it.iter().any(|step| step.change == *change))
+            && (error.status == OUTCOME_UNKNOWN || is_needed(change))
         {
             let problem =
                 Problem::new(change.line, format!("cannot {}: {error}", change.description));
@@ -136,7 +140,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn plan(&self, progress: &Progress) -> Result<Vec<Step>, Stopped> {
+    async fn plan(&self, progress: &mut Progress) -> Result<Vec<Step>, Stopped> {
         let (declaration, call) = (&self.set_up.declaration, self.call);
         let mut state = Box::pin(State::of(self.services, declaration)).await?;
         state.started_ms = progress.started_ms;
@@ -164,7 +168,12 @@ impl Run<'_> {
                 }
             }
         }
-        if problems.is_empty() { Ok(steps) } else { Err(self.invalid(&problems).into()) }
+        if !problems.is_empty() {
+            return Err(self.invalid(&problems).into());
+        }
+        // This also drops the steps that another node has made.
+        progress.remaining = Some(steps.iter().map(Step::id).collect());
+        Ok(steps)
     }
 
     fn invalid(&self, problems: &[Problem]) -> ApiError {
