@@ -1,15 +1,15 @@
 //! Simulated runs, one process a seed, two at a time: `cargo xtask sim [--seed N | --seeds N [--base B]] [--optimised]
 //! [--shrink]`. All other arguments are for the runs themselves, as `--kept-maps`.
 //!
-//! Each process has a bound of real time, because a run that hangs is a finding. One that stands behind other work has none
-//! until that is done. Those that find something print what and the line that replays it; with `--shrink`, also the smallest
-//! run that still finds the same.
+//! Each process has a timeout, because a run that hangs is a finding. Runs with a finding print it and the command that
+//! repeats them; with `--shrink`, also the smallest run that has the same finding.
 
 mod known_failures;
 mod pairs;
 mod scenarios;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use procfs::process::Process;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::process::{Child, Command, Stdio};
@@ -17,8 +17,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 const DIR: &str = "target/jepsen/sim";
-/// No seed takes a tenth of it on an idle machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+/// Time spent waiting for a processor does not count, so a sweep can share the machine with other work.
+const RUN_TIMEOUT: Duration = Duration::from_secs(180);
 const AT_ONCE: usize = 2;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -78,13 +78,7 @@ impl Program {
             .stderr(Stdio::from(file))
             .spawn()
             .with_context(|| format!("{}: build it first", self.path()))?;
-        Ok(Running {
-            job: job.clone(),
-            child,
-            began: Instant::now(),
-            is_behind: false,
-            cpu_seconds: 0.0,
-        })
+        Ok(Running::new(job.clone(), child))
     }
 }
 
@@ -283,10 +277,9 @@ pub(crate) fn base_from_clock() -> u64 {
 pub(crate) struct Running {
     job: Job,
     child: Child,
-    began: Instant,
-    /// It stands behind all other processes, and may take any time.
-    is_behind: bool,
-    /// So much it has had when it was last looked at.
+    polled: Instant,
+    /// The sum of the polling intervals after which the process was neither running nor ready to run.
+    blocked: Duration,
     cpu_seconds: f64,
 }
 
@@ -321,27 +314,30 @@ pub(crate) enum End {
 }
 
 impl Running {
-    /// How it ended; `None`: it goes on.
+    fn new(job: Job, child: Child) -> Self {
+        Self { job, child, polled: Instant::now(), blocked: Duration::ZERO, cpu_seconds: 0.0 }
+    }
+
+    /// How it ended, or `None` if it is still running.
     fn poll(&mut self) -> Result<Option<End>> {
-        // once its end is told, nobody knows it any more
-        self.cpu_seconds = cpu_seconds_of(self.child.id());
+        // The statistics disappear when the process is reaped. Without `/proc`, all time counts as blocked.
+        let stat = Process::new(self.child.id().cast_signed()).and_then(|it| it.stat()).ok();
+        let interval = std::mem::replace(&mut self.polled, Instant::now()).elapsed();
+        if stat.as_ref().is_none_or(|stat| stat.state != 'R') {
+            self.blocked += interval;
+        }
+        let ticks = stat.map_or(0, |stat| stat.utime + stat.stime);
+        self.cpu_seconds = ticks as f64 / procfs::ticks_per_second() as f64;
         if let Some(status) = self.child.try_wait()? {
             return Ok(Some(if status.success() { End::Clean } else { End::Found }));
         }
-        if self.began.elapsed() > PATIENCE && !self.is_behind {
+        if self.blocked + Duration::from_secs_f64(self.cpu_seconds) > RUN_TIMEOUT {
             self.child.kill()?;
             self.child.wait()?;
-            println!("run {} hangs: ended after {PATIENCE:?}", self.job.name);
+            println!("run {} hangs: ended after {RUN_TIMEOUT:?}", self.job.name);
             return Ok(Some(End::Hung));
         }
         Ok(None)
-    }
-
-    /// Begins it again, no more behind others: from now on it has to end in time.
-    fn begin_again(self, program: Program) -> Result<Self> {
-        let job = self.job.clone();
-        drop(self);
-        program.start_job(&job)
     }
 
     /// Waits for its end.
@@ -394,11 +390,7 @@ impl Length<'_> {
     /// Begins a seed as it is to be begun now.
     fn start(self, program: Program, job: &Job) -> Result<Running> {
         match self {
-            Self::Beside(_) if !self.is_over() => {
-                let mut run = program.start_by(behind(program.path()), job)?;
-                run.is_behind = true;
-                Ok(run)
-            }
+            Self::Beside(_) if !self.is_over() => program.start_by(behind(program.path()), job),
             Self::Whole | Self::Until(_) | Self::Beside(_) => program.start_job(job),
         }
     }
@@ -476,10 +468,6 @@ impl Sweep {
                     self.count(&fs::read_to_string(run.job.output())?);
                 }
                 match end {
-                    // whether it would ever have ended is only seen where it need not wait for others
-                    None if run.is_behind && is_over => {
-                        going.push(run.begin_again(self.program)?);
-                    }
                     None => going.push(run),
                     Some(End::Clean) => {}
                     Some(End::Found | End::Hung) => {
@@ -575,13 +563,6 @@ fn is_time_for(begun: usize, is_over: bool) -> bool {
     begun == 0 || !is_over
 }
 
-/// CPU time of a child, also of one that has ended, until somebody waits for it. The kernel counts hundredths of a second;
-/// where there is no `/proc`, it reads as nothing.
-fn cpu_seconds_of(pid: u32) -> f64 {
-    let stat = procfs::process::Process::new(pid.cast_signed()).and_then(|process| process.stat());
-    stat.map_or(0.0, |stat| (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64)
-}
-
 /// What the last line of a run says.
 fn simulated_seconds(text: &str) -> f64 {
     let before = text.split(" simulated s").next().unwrap_or_default();
@@ -656,28 +637,33 @@ mod tests {
     }
 
     #[test]
-    fn a_run_behind_others_may_take_any_time_and_no_other_may() {
-        let child = Command::new("sleep").arg("600").spawn().unwrap();
-        let began = Instant::now().checked_sub(2 * PATIENCE).unwrap();
-        let mut starved =
-            Running { job: Job::new(7, &[]), child, began, is_behind: true, cpu_seconds: 0.0 };
-        assert_eq!(starved.poll().unwrap(), None);
-        starved.is_behind = false;
-        assert_eq!(starved.poll().unwrap(), Some(End::Hung));
+    fn the_timeout_counts_blocked_and_processor_time_but_not_waiting() {
+        let start = |script: &str| {
+            let child = Command::new("sh").args(["-c", script]).spawn().unwrap();
+            Running::new(Job::new(7, &[]), child)
+        };
+        let long_ago = Instant::now().checked_sub(2 * RUN_TIMEOUT).unwrap();
+
+        let mut sleeping = start("exec sleep 600");
+        let end = std::iter::repeat_with(|| {
+            sleeping.polled = long_ago;
+            sleeping.poll().unwrap()
+        });
+        assert_eq!(end.flatten().next(), Some(End::Hung));
+
+        let mut busy = start("while :; do :; done");
+        while busy.cpu_seconds < 0.05 {
+            assert_eq!(busy.poll().unwrap(), None);
+        }
+        busy.polled = long_ago;
+        assert_eq!(busy.poll().unwrap(), None);
+        busy.blocked = RUN_TIMEOUT;
+        assert_eq!(busy.poll().unwrap(), Some(End::Hung));
     }
 
     #[test]
     fn only_a_run_that_found_nothing_is_clean() {
-        let run = |program: &str| {
-            let child = Command::new(program).spawn().unwrap();
-            Running {
-                job: Job::new(7, &[]),
-                child,
-                began: Instant::now(),
-                is_behind: false,
-                cpu_seconds: 0.0,
-            }
-        };
+        let run = |program| Running::new(Job::new(7, &[]), Command::new(program).spawn().unwrap());
         run("true").wait_clean().unwrap();
         assert!(run("false").wait_clean().is_err());
     }
@@ -689,7 +675,7 @@ mod tests {
         let end = std::panic::catch_unwind(|| {
             beside(work, |length| {
                 let began = Instant::now();
-                while !length.is_over() && began.elapsed() < PATIENCE {
+                while !length.is_over() && began.elapsed() < RUN_TIMEOUT {
                     std::thread::sleep(LOOK_EVERY);
                 }
                 was_told.store(length.is_over(), Ordering::Relaxed);
