@@ -263,7 +263,10 @@ impl Run<'_> {
                     serde_json::from_slice(&created).map_err(ApiError::unknown)?;
                 // Nobody has seen the generated root key. The file declares the keys that the account needs.
                 let key = json!({"account": account.id, "access_key": access_key});
-                invoke(call, &iam::DELETE_KEY.spec, &key).await
+                // The account exists now, so any other status would make the step count as done.
+                invoke(call, &iam::DELETE_KEY.spec, &key).await.map_err(|error| {
+                    ApiError::unknown(format!("its generated key {access_key} may remain: {error}"))
+                })
             }
             Action::AddTarget(request) => {
                 invoke(call, &targets::ADD_TARGET.spec, &json!(request)).await
