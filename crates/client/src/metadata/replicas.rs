@@ -25,6 +25,8 @@ const SETTLED_TIMEOUT: Duration = Duration::from_millis(250);
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node may take to leave the ranges that are no longer assigned to it.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A node that has not responded at all for this long may be removed as dead.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 const LEAVE_POLL: Duration = Duration::from_millis(200);
 
 impl Client {
@@ -118,9 +120,17 @@ impl Client {
         let map = self.map_now().await?;
         let Some(member) = map.nodes.get(&node) else { return Ok(()) };
         let (clock, began) = (&self.0.host.clock, self.0.host.clock.now());
+        let mut last_status = None;
         loop {
             let ranges = self.replicas_now().await?.ranges;
-            let Some(status) = self.leaders_at(member).await else { return Ok(()) };
+            last_status = self.leaders_at(member).await.or(last_status);
+            let Some(status) = &last_status else {
+                if clock.now() - began > SILENCE_TIMEOUT {
+                    return Ok(());
+                }
+                clock.sleep(LEAVE_POLL).await;
+                continue;
+            };
             let unlisted = ranges.iter().filter(|one| !one.has_ended() && !one.names(node));
             let is_late = clock.now() - began > LEAVE_TIMEOUT;
             // A node with a failing disk may never drop them.

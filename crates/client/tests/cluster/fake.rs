@@ -166,6 +166,8 @@ pub(crate) struct Shared {
     pub(crate) replicas_sent: u64,
     /// The state that the caller must name and the update that it then gets. `None`: the root's release has no such updates.
     pub(crate) topology: Option<(Option<u128>, topology::TopologyUpdate)>,
+    /// The next leadership reports. `None` is one that gets lost.
+    pub(crate) reports: VecDeque<Option<LeadersReply>>,
 }
 
 impl Shared {
@@ -611,7 +613,9 @@ impl Metadata for FakeNode {
         &self,
         _: tonic::Request<LeadersRequest>,
     ) -> Result<tonic::Response<LeadersReply>, Status> {
-        Err(Status::unimplemented("no such method"))
+        let report = self.shared.lock().unwrap().reports.pop_front();
+        let report = report.ok_or_else(|| Status::unimplemented("no such method"))?;
+        report.map(tonic::Response::new).ok_or_else(|| Status::unavailable("lost"))
     }
 
     async fn hand_over(

@@ -1,8 +1,9 @@
-//! Repeated reads of the replica directory.
+//! Repeated reads of the replica directory and of leadership reports.
 
 use crate::fake::FakeCluster;
 use ashlar_types::topology::{DirectoryChanges, TopologyUpdate};
-use ashlar_types::{Epoch, Pauses, RangeDescriptor, RangeId, RangeReplicas};
+use ashlar_types::{Epoch, NodeId, Pauses, RangeDescriptor, RangeId, RangeReplicas};
+use ashlar_wire::proto::LeadersReply;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -80,4 +81,21 @@ async fn increments_are_used_whenever_the_root_leader_supports_them() {
     add(Some(8), 9);
     wait_for_retry().await;
     assert_eq!(ranges().await, [7, 8, 9].map(range));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_report_does_not_let_a_voter_be_removed() {
+    let cluster = FakeCluster::start_in_memory().await;
+    let range = cluster.with(|shared| shared.ranges[0].id.0);
+    let report = |may_lead| Some(LeadersReply { node: 1, may_lead, ..LeadersReply::default() });
+    for (first_reports, may_be_removed) in [
+        (vec![None, report(vec![range])], false),
+        (vec![report(vec![range]), None, report(Vec::new())], true),
+        (Vec::new(), true),
+    ] {
+        let reports = first_reports.iter().cloned().chain(vec![None; 100]);
+        cluster.with(|shared| shared.reports = reports.collect());
+        let result = cluster.client.await_no_unlisted_voter(NodeId(1)).await;
+        assert_eq!(result.is_ok(), may_be_removed, "{first_reports:?}: {result:?}");
+    }
 }
