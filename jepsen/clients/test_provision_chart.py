@@ -17,7 +17,7 @@ TOML, _, VALUES = EXAMPLES
 
 
 def helm(values, chart=CHART):
-    command = "helm", "template", "s", chart, "--set", "image=a:1,existingSecret=keys", "--values", "-"
+    command = ROOT / "target/tools/bin/helm", "template", "s", chart, "--set", "image=a:1,existingSecret=keys", "--values", "-"
     return subprocess.run(command, input=values, capture_output=True, text=True, timeout=60, check=False)
 
 
