@@ -305,6 +305,14 @@ def a_conflict_keeps_an_empty_cluster_unready_but_takes_no_objects_offline(new):
     assert "setup.toml:4: " in node.ask("status")
     equal(buckets(node.s3), ["photos"])
 
+    node.ask("key", "rm", "app")
+    node.ask("bucket", "history", "photos", "--keep", "1d", "--accept")
+    node.says("was refused at the start; run `ashlar apply`")
+    refused(403, "InvalidAccessKeyId", s3_as(node, "app", SECRETS["APP_SECRET"]).list_buckets)
+    equal(changes(node, SMALL.replace("2d", "1d").replace("}]", ", active = false }]") + "[buckets.fresh]"), ["create bucket fresh"])
+    changes(node, SMALL.replace("2d", "1d"))
+    wait("the end of the remark", lambda: not health(node)["remarks"], interval=0.1)
+
 
 @check
 def a_restart_applies_changes_with_tls_and_a_rotated_root_key(new):

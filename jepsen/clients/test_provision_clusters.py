@@ -38,8 +38,10 @@ def a_restored_cluster_serves_and_applies_the_file_once_confirmed(new):
     node.start("--provision", write(node, SMALL + "[buckets.added]"), **SECRETS).ready()
     assert any(remark.startswith("set-up") and "confirm-restore" in remark for remark in health(node)["remarks"]), health(node)
     equal(buckets(node.s3), ["photos"])
+    node.ask("key", "rm", "app")
     node.ask("cluster", "confirm-restore")
     node.says("setup.toml was applied")
+    assert "access_key" not in node.ask("export")
     equal(buckets(node.s3), ["added", "photos"])
 
 
@@ -55,6 +57,25 @@ def a_node_with_any_role_applies_the_file(new):
         node.start("--config", "node.toml", "--join", first.internal, "--token-file", "token", "--provision", file)
         wait("readiness", node.is_ready)
         equal(first.s3.get_bucket_tagging(Bucket=role)["TagSet"], [{"Key": "role", "Value": role}])
+
+
+@check
+def a_repeated_revocation_fails_until_it_is_archived(new):
+    first, data = new(), new()
+    (first.dir / "node.toml").write_text(f'dir = "{first.dir}/d1"\nroles = ["meta", "gateway"]')
+    (data.dir / "node.toml").write_text(f'dir = "{data.dir}/node"\nroles = ["data"]\ndata.disks = ["{data.dir}/disk"]')
+    first.start("--config", "node.toml").says("cluster bootstrapped")
+    (data.dir / "token").write_text(first.token())
+    flags = "--config", "node.toml", "--join", first.internal, "--token-file", "token"
+    data.start(*flags)
+    wait("readiness", first.is_ready)
+    changes(first, SMALL)
+    data.kill()
+    revocation = SMALL.replace("}]", ", active = false }]")
+    for _ in range(2):
+        assert "a recovery could undo it" in apply(first, revocation).stderr
+    data.start(*flags)
+    wait("the archive", lambda: apply(first, revocation).stdout == "No changes.\n")
 
 
 if __name__ == "__main__":

@@ -67,15 +67,25 @@ impl From<Stopped> for ApiError {
 pub(crate) struct Progress {
     /// The changes that were made, or that a dry run would make. The caller takes them.
     pub(crate) changes: Vec<Change>,
-    /// What is left of the first valid plan. Later attempts make no other change, or a step that keeps failing would
-    /// make them undo every revocation.
+    /// What is left of the first plan. Later attempts make no other change, or a step that keeps failing would make
+    /// them undo every revocation.
     remaining: Option<BTreeSet<String>>,
+    /// The planner has refused every attempt, so nothing limits the changes of the next one.
+    pub(crate) is_refused: bool,
+    /// A change with an unknown outcome may be in effect without being archived, and would then be in no plan (O4).
+    pub(crate) may_be_retry: bool,
     started_ms: u64,
 }
 
 impl Progress {
     pub(crate) fn new(services: &Services) -> Self {
-        Self { changes: Vec::new(), remaining: None, started_ms: services.host.clock.wall_ms() }
+        Self {
+            changes: Vec::new(),
+            remaining: None,
+            is_refused: false,
+            may_be_retry: false,
+            started_ms: services.host.clock.wall_ms(),
+        }
     }
 }
 
@@ -95,7 +105,14 @@ pub(crate) async fn apply(
     }
     // Each further round follows a new account, or a step that someone else has made.
     for _ in 0..=steps.len() {
-        let Some(interruption) = run.execute(&steps, progress).await else { return Ok(()) };
+        let Some(interruption) = run.execute(&steps, progress).await else {
+            if progress.may_be_retry {
+                let durable = Box::pin(services.client.await_change(true)).await;
+                durable.map_err(ApiError::unknown)?;
+            }
+            return Ok(());
+        };
+        progress.may_be_retry |= interruption.is_err();
         let (replanned, made) = (run.plan(progress).await, progress.changes.len());
         let is_needed = |change: &Change| {
             replanned.as_ref().ok().is_none_or(|it| it.iter().any(|step| step.change == *change))
@@ -144,21 +161,27 @@ impl Run<'_> {
         let (declaration, call) = (&self.set_up.declaration, self.call);
         let mut state = Box::pin(State::of(self.services, declaration)).await?;
         state.started_ms = progress.started_ms;
-        if state.directory.is_paused() {
-            return Err(Stopped::Paused);
-        }
+        let is_paused = state.directory.is_paused();
         let site = state.directory.get::<Site>(Site::ID);
-        if site.is_some_and(|site| site.role == SiteRole::Secondary) {
+        if !is_paused && site.is_some_and(|site| site.role == SiteRole::Secondary) {
             return Err(Stopped::Secondary);
         }
         let origin = Origin { now_ms: state.now_ms, ..call.origin };
         let (declaration, caller) = (declaration.clone(), call.caller.clone());
         let planning = move || plan(&declaration, state, &caller, origin);
-        let planned = self.services.host.tasks.run_blocking(planning).await;
-        let mut steps = planned.map_err(|it| self.invalid(&it))?;
-        if let Some(remaining) = &progress.remaining {
-            steps.retain(|step| remaining.contains(&step.id()));
+        let mut planned = self.services.host.tasks.run_blocking(planning).await;
+        if let Ok(steps) = &mut planned {
+            if let Some(remaining) = &progress.remaining {
+                steps.retain(|step| remaining.contains(&step.id()));
+            }
+            // This also drops the steps that another node has made.
+            progress.remaining = Some(steps.iter().map(Step::id).collect());
         }
+        progress.is_refused = progress.remaining.is_none();
+        if is_paused {
+            return Err(Stopped::Paused);
+        }
+        let steps = planned.map_err(|it| self.invalid(&it))?;
         let mut problems = Vec::new();
         for step in &steps {
             match Box::pin(self.check(step)).await {
@@ -171,8 +194,6 @@ impl Run<'_> {
         if !problems.is_empty() {
             return Err(self.invalid(&problems).into());
         }
-        // This also drops the steps that another node has made.
-        progress.remaining = Some(steps.iter().map(Step::id).collect());
         Ok(steps)
     }
 

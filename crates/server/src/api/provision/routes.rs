@@ -15,6 +15,7 @@ pub(crate) fn add(routes: &mut Routes) {
 async fn apply(services: Arc<Services>, call: Call, request: Apply) -> Result<Plan, ApiError> {
     let set_up = SetUp::of_request(&request).map_err(ApiError::invalid)?;
     let mut progress = Progress::new(&services);
+    progress.may_be_retry = true;
     let applying = execute::apply(&services, &call, &set_up, request.dry_run, &mut progress);
     let result = Box::pin(applying).await;
     let suffix = if request.dry_run { " (dry run)" } else { "" };

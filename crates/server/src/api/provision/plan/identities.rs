@@ -193,6 +193,8 @@ impl Planner<'_> {
             Some(stored) => self.replace_secret(user, declared, &stored),
             // A file must not become invalid by growing old.
             None if declared.expires_ms.flatten().is_some_and(|end| end <= self.state.now_ms) => {}
+            // It would work until the next step has disabled it.
+            None if declared.active == Some(false) => {}
             None => self.create_key(user, declared),
         }
         let Some(stored) = self.state.directory.get::<AccessKey>(id) else { return };
