@@ -409,8 +409,8 @@ fn holds_metadata(node: &Node) -> bool {
     node.roles.contains(&Role::Meta)
 }
 
-/// Classifies the metadata nodes for the planner. `silence` gives the time since a node's last
-/// reply, which is zero if it replied in this round.
+/// Classifies the metadata nodes for the planner. `leaders` has the replies of this round. `silence` gives the time
+/// since a node's last reply, or since this node became the root's leader.
 fn standing(
     map: &ClusterMap,
     drained: &BTreeSet<NodeId>,
@@ -422,7 +422,7 @@ fn standing(
     let state = |node: &Node| match silence(node.id) {
         silent if silent >= lost_after => ReplicaNodeState::Lost,
         _ if drained.contains(&node.id) => ReplicaNodeState::Drained,
-        silent if silent > Duration::ZERO => ReplicaNodeState::Silent,
+        _ if !leaders.contains_key(&node.id) => ReplicaNodeState::Silent,
         _ if is_short(node.id) => ReplicaNodeState::ShortOfRoom,
         _ => ReplicaNodeState::Well,
     };
@@ -507,14 +507,15 @@ mod tests {
     #[test]
     fn a_node_is_lost_after_a_while_and_before_that_it_only_gets_nothing() {
         let mut map = ClusterMap::default();
-        for id in (1..=6).map(NodeId) {
+        for id in (1..=7).map(NodeId) {
             let role = if id == NodeId(5) { Role::Data } else { Role::Meta };
             let (name, zone, address) = (String::new(), format!("zone-{id}"), String::new());
             let node = Node { id, name, zone, address, roles: vec![role], incarnation: 1 };
             map.nodes.insert(id, node);
         }
         let silence = |node: NodeId| match node.0 {
-            1 | 6 => Duration::ZERO,
+            // Node 7 has not replied to a leader that is in its first round.
+            1 | 6 | 7 => Duration::ZERO,
             2 => Duration::from_secs(9),
             _ => Duration::from_secs(10),
         };
@@ -526,7 +527,7 @@ mod tests {
         let states: Vec<_> = nodes.values().map(|node| node.state).collect();
         assert_eq!(
             states,
-            [Drained, Silent, Lost, Lost, ShortOfRoom],
+            [Drained, Silent, Lost, Lost, ShortOfRoom, Silent],
             "what is lost is missing, drained or not"
         );
     }
