@@ -309,8 +309,9 @@ def a_conflict_keeps_an_empty_cluster_unready_but_takes_no_objects_offline(new):
     node.ask("bucket", "history", "photos", "--keep", "1d", "--accept")
     node.says("was refused at the start; run `ashlar apply`")
     refused(403, "InvalidAccessKeyId", s3_as(node, "app", SECRETS["APP_SECRET"]).list_buckets)
-    equal(changes(node, SMALL.replace("2d", "1d").replace("}]", ", active = false }]") + "[buckets.fresh]"), ["create bucket fresh"])
-    changes(node, SMALL.replace("2d", "1d"))
+    text = (node.dir / "setup.toml").read_text()
+    assert "create key app for user app" not in changes(node, text.replace("}]", ", active = false }]"))
+    equal(changes(node, text), ["create key app for user app"])
     wait("the end of the remark", lambda: not health(node)["remarks"], interval=0.1)
 
 

@@ -62,7 +62,7 @@ def a_node_with_any_role_applies_the_file(new):
 @check
 def a_repeated_revocation_fails_until_it_is_archived(new):
     first, data = new(), new()
-    (first.dir / "node.toml").write_text(f'dir = "{first.dir}/d1"\nroles = ["meta", "gateway"]')
+    (first.dir / "node.toml").write_text(f'dir = "{first.dir}/d1/node"\nroles = ["meta", "gateway"]')
     (data.dir / "node.toml").write_text(f'dir = "{data.dir}/node"\nroles = ["data"]\ndata.disks = ["{data.dir}/disk"]')
     first.start("--config", "node.toml").says("cluster bootstrapped")
     (data.dir / "token").write_text(first.token())
@@ -73,7 +73,8 @@ def a_repeated_revocation_fails_until_it_is_archived(new):
     data.kill()
     revocation = SMALL.replace("}]", ", active = false }]")
     for _ in range(2):
-        assert "a recovery could undo it" in apply(first, revocation).stderr
+        done = apply(first, revocation)
+        assert "a recovery could undo it" in done.stderr, done
     data.start(*flags)
     wait("the archive", lambda: apply(first, revocation).stdout == "No changes.\n")
 

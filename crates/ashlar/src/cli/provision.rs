@@ -39,7 +39,8 @@ pub(crate) async fn apply(host: Host, args: ApplyArgs) -> Result<()> {
     if !args.ask.json {
         plan.changes.iter().for_each(print_change);
     }
-    if !args.dry_run && !plan.changes.is_empty() {
+    // Also for an empty plan: the server confirms that the changes of an earlier attempt are archived.
+    if !args.dry_run {
         request.dry_run = false;
         plan = api.call(&APPLY, &request).await.map_err(escaped_lines)?;
     }
