@@ -38,6 +38,7 @@ pub(super) fn start(runner: &mut Runner, parts: &Parts, listener: Box<dyn Listen
         port = port.with_peers(&peers.key, peer_service(parts).router(peers));
         follow_peers(runner, parts, peers.clone());
     }
+    replace_predecessor(runner, parts);
     let local = Arc::new(LocalNode::new(
         storage.data.as_ref().map(DataNode::router),
         storage.meta.as_deref().map(MetaNode::local_service),
@@ -103,11 +104,20 @@ fn peer_service(parts: &Parts) -> PeerService {
 
 fn follow_peers(runner: &mut Runner, parts: &Parts, peers: Peers) {
     let Parts { setup, storage, services, .. } = parts;
-    let (identity, readiness) = (&setup.enrolled.identity, || services.readiness.clone());
+    let (cluster, readiness) = (setup.enrolled.identity.cluster, services.readiness.clone());
     let (book, found) = (storage.book.clone(), storage.discovered.clone());
-    runner.spawn("find peers", discover(peers.clone(), identity.cluster, book, found, readiness()));
-    let (client, member) = (storage.client.clone(), services.member.clone());
-    let (node, incarnation) = (identity.node(), identity.incarnation);
-    let replacement = Replacement { peers, client, member, node, incarnation };
-    runner.spawn("replace a wiped node", replacement.run(readiness()));
+    runner.spawn("find peers", discover(peers, cluster, book, found, readiness));
+}
+
+fn replace_predecessor(runner: &mut Runner, parts: &Parts) {
+    let Parts { setup, storage, services, .. } = parts;
+    let replacement = Replacement {
+        host: setup.host.clone(),
+        peers: setup.peers.clone(),
+        client: storage.client.clone(),
+        member: services.member.clone(),
+        node: setup.node(),
+        incarnation: setup.enrolled.identity.incarnation,
+    };
+    runner.spawn("replace a wiped node", replacement.run(services.readiness.clone()));
 }

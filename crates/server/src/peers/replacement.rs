@@ -1,4 +1,4 @@
-//! A wiped node rejoins under a new ID and then retires its old one.
+//! A node that was wiped, or whose join was interrupted, joins under a new ID and then removes its old one.
 //!
 //! It takes the operator's steps, with their checks: disks that are online, or that some data cannot do without, are
 //! never declared dead.
@@ -11,6 +11,7 @@ use ashlar_admin::Readiness;
 use ashlar_client::Client;
 use ashlar_control::ops::disk_change::{ChangeDisks, DiskStep};
 use ashlar_control::ops::replica_change::ChangeReplicas;
+use ashlar_host::Host;
 use ashlar_types::{ClusterMap, DiskId, DiskState, Node, NodeId};
 use futures::StreamExt;
 use std::time::Duration;
@@ -18,7 +19,9 @@ use std::time::Duration;
 const STEP_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) struct Replacement {
-    pub(crate) peers: Peers,
+    pub(crate) host: Host,
+    /// Without peers to confirm that the old node is gone, it is removed only if it has never started.
+    pub(crate) peers: Option<Peers>,
     pub(crate) client: Client,
     pub(crate) member: Member,
     pub(crate) node: NodeId,
@@ -28,14 +31,18 @@ pub(crate) struct Replacement {
 impl Replacement {
     pub(crate) async fn run(self, readiness: Readiness) {
         loop {
-            self.peers.host.clock.sleep(STEP_INTERVAL).await;
+            self.host.clock.sleep(STEP_INTERVAL).await;
             let map = self.client.map();
             let Some(own) =
                 map.nodes.get(&self.node).filter(|own| own.incarnation == self.incarnation)
             else {
                 continue;
             };
-            let Some(old) = map.nodes.values().find(|old| is_predecessor(old, own)) else { break };
+            let mut predecessors = map.nodes.values().filter(|old| is_predecessor(old, own));
+            let Some(old) = predecessors.find(|old| self.peers.is_some() || old.incarnation == 0)
+            else {
+                break;
+            };
             let state = match self.step(&map, old.id).await {
                 Ok(()) => format!("rebuilding the data of {}, which this node replaces", old.id),
                 Err(error) => format!("cannot replace {} yet: {error:#}", old.id),
@@ -72,7 +79,8 @@ impl Replacement {
     }
 
     async fn check_absent(&self, old: NodeId) -> Result<()> {
-        for (address, answer) in self.peers.greet_all().collect::<Vec<_>>().await {
+        let Some(peers) = &self.peers else { return Ok(()) };
+        for (address, answer) in peers.greet_all().collect::<Vec<_>>().await {
             let runs = matches!(answer, Answer::Hello(Hello { state: State::Member { node, .. }, .. }) if node == old);
             ensure!(!runs, "it is running at {address}");
         }
