@@ -399,6 +399,8 @@ def a_public_client_finishes_on_another_node(new):
         oidc = provider.settings() | {"client_id": "public", "client_secret_file": None, "policy_claim": "realm.roles"}
         for node in [launch(node, peers(nodes), oidc=oidc) for node in nodes]:
             node.ready()
+        # Until then, a cookie may be sealed with a key that only its node has.
+        wait("the apply versions", lambda: any("upgraded the cluster's apply versions" in node.log() for node in nodes))
         provider.claim(realm={"roles": ["operators"]})
         page.goto(first)
         click(page, "Continue with Example")
