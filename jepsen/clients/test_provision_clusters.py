@@ -28,7 +28,7 @@ def a_secondary_site_skips_the_file(new):
 
 
 @check
-def a_restored_cluster_serves_and_applies_the_file_once_confirmed(new):
+def a_restored_cluster_serves_and_leaves_the_file_to_the_operator(new):
     node = new()
     node.start("--provision", write(node, SMALL), **SECRETS).ready()
     node.ask("backup", "save", node.dir / "backup")
@@ -40,9 +40,9 @@ def a_restored_cluster_serves_and_applies_the_file_once_confirmed(new):
     equal(buckets(node.s3), ["photos"])
     node.ask("key", "rm", "app")
     node.ask("cluster", "confirm-restore")
-    node.says("setup.toml was applied")
-    assert "access_key" not in node.ask("export")
-    equal(buckets(node.s3), ["added", "photos"])
+    node.says("run `ashlar apply` or restart")
+    equal(changes(node, SMALL + "[buckets.added]"), ["create bucket added", "create key app for user app"])
+    wait("the end of the remark", lambda: not any(remark.startswith("set-up") for remark in health(node)["remarks"]))
 
 
 @check

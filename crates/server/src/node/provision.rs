@@ -1,8 +1,8 @@
 //! Applies the set-ups of a starting node, and keeps the node unready meanwhile.
 //!
 //! A new cluster stays unready until its set-up is complete, because applications wait for that. A set-up must not take
-//! stored objects offline, however, nor stall a rolling upgrade. In those cases the node serves, reports the failure
-//! and keeps trying.
+//! stored objects offline, however, nor stall a rolling upgrade. In those cases the node serves, and reports what is
+//! missing until someone has applied it.
 
 use super::parts::Parts;
 use crate::api::provision::{self, CONDITION, Progress, SetUp, Stopped};
@@ -25,31 +25,6 @@ struct Job {
     set_up: SetUp,
     kind: Kind,
     progress: Progress,
-    /// The node began to serve while the set-up was refused. Applying it later could undo a revocation since the start.
-    only_checks: bool,
-}
-
-impl Job {
-    async fn attempt(&mut self, services: &Services, call: &Call) -> Result<(), Stopped> {
-        let Self { set_up, progress, only_checks, .. } = self;
-        let result = provision::apply(services, call, set_up, *only_checks, progress).await;
-        let (name, changes) = (&set_up.name, std::mem::take(&mut progress.changes));
-        if *only_checks && let Some(change) = changes.first() {
-            return Err(Stopped::from(ApiError::conflict(format!(
-                "{name} was refused at the start; run `ashlar apply` or restart the node to {}",
-                change.description
-            ))));
-        }
-        for change in &changes {
-            let warning = change.warning.as_ref().map(|it| format!("; {it}"));
-            tracing::info!("{name}: {}{}", change.description, warning.unwrap_or_default());
-        }
-        if result.is_ok() {
-            let state = if changes.is_empty() { "is unchanged" } else { "was applied" };
-            tracing::info!("{name} {state}");
-        }
-        result
-    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,12 +48,7 @@ pub(super) fn prepare(parts: &Parts, declared: Vec<SetUp>) -> Pending {
         (Kind::Declared, declared),
         (Kind::Directory, directories.unwrap_or_default()),
     ] {
-        let job = |set_up| Job {
-            set_up,
-            kind,
-            progress: Progress::new(&parts.services),
-            only_checks: false,
-        };
+        let job = |set_up| Job { set_up, kind, progress: Progress::new(&parts.services) };
         jobs.extend(set_ups.into_iter().map(job));
     }
     let pending = Pending { services: parts.services.clone(), call: parts.api.own_call(), jobs };
@@ -125,13 +95,13 @@ impl Pending {
             if !is_released && (is_paused || self.may_serve(&error, is_repeated, is_late).await) {
                 is_released = true;
                 self.release();
+                for job in &mut self.jobs {
+                    job.progress.is_overdue = job.kind == Kind::Declared;
+                }
             }
             match is_released {
                 true => readiness.remark(CONDITION, Some(reason.clone())),
                 false => readiness.set(CONDITION, false, &reason),
-            }
-            for job in &mut self.jobs {
-                job.only_checks |= is_released && job.progress.is_refused;
             }
             last = reason;
             host.clock.sleep(pause).await;
@@ -158,11 +128,19 @@ impl Pending {
     /// Tries each job once, and returns the most important failure of those that remain.
     async fn round(&mut self) -> Option<Stopped> {
         let (mut failure, mut index) = (None, 0);
-        while let Some(job) = self.jobs.get_mut(index) {
-            let result = job.attempt(&self.services, &self.call).await;
-            let (name, kind) = (&job.set_up.name, &job.kind);
+        while let Some(Job { set_up, kind, progress }) = self.jobs.get_mut(index) {
+            let result =
+                provision::apply(&self.services, &self.call, set_up, false, progress).await;
+            let (name, changes) = (&set_up.name, std::mem::take(&mut progress.changes));
+            for change in &changes {
+                let warning = change.warning.as_ref().map(|it| format!("; {it}"));
+                tracing::info!("{name}: {}{}", change.description, warning.unwrap_or_default());
+            }
             match result {
-                Ok(()) => {}
+                Ok(()) => {
+                    let state = if changes.is_empty() { "is unchanged" } else { "was applied" };
+                    tracing::info!("{name} {state}");
+                }
                 Err(Stopped::Secondary) => {
                     tracing::info!("{name} is skipped, because this site follows the primary");
                 }

@@ -67,11 +67,13 @@ impl From<Stopped> for ApiError {
 pub(crate) struct Progress {
     /// The changes that were made, or that a dry run would make. The caller takes them.
     pub(crate) changes: Vec<Change>,
-    /// What is left of the first plan. Later attempts make no other change, or a step that keeps failing would make
-    /// them undo every revocation.
+    /// What is left of the first valid plan. Later attempts make no other change, or a step that keeps failing would
+    /// make them undo every revocation.
     remaining: Option<BTreeSet<String>>,
-    /// The planner has refused every attempt, so nothing limits the changes of the next one.
-    pub(crate) is_refused: bool,
+    /// The node serves without the set-up, so any late change could undo a revocation. Only replication rules that
+    /// were waiting for their destination are still added.
+    pub(crate) is_overdue: bool,
+    has_begun: bool,
     /// A change with an unknown outcome may be in effect without being archived, and would then be in no plan (O4).
     pub(crate) may_be_retry: bool,
     started_ms: u64,
@@ -82,7 +84,8 @@ impl Progress {
         Self {
             changes: Vec::new(),
             remaining: None,
-            is_refused: false,
+            is_overdue: false,
+            has_begun: false,
             may_be_retry: false,
             started_ms: services.host.clock.wall_ms(),
         }
@@ -103,6 +106,13 @@ pub(crate) async fn apply(
         progress.changes.extend(steps.into_iter().map(|step| step.change));
         return Ok(());
     }
+    let may_be_late = |step: &Step| progress.has_begun && step.replicates();
+    if let Some(step) = steps.iter().find(|step| progress.is_overdue && !may_be_late(step)) {
+        let Change { line, description, .. } = &step.change;
+        let advice = format!("run `ashlar apply` or restart the node to {description}");
+        return Err(ApiError::conflict(Problem::new(*line, advice).in_file(&set_up.name)).into());
+    }
+    progress.has_begun = true;
     // Each further round follows a new account, or a step that someone else has made.
     for _ in 0..=steps.len() {
         let Some(interruption) = run.execute(&steps, progress).await else {
@@ -161,27 +171,21 @@ impl Run<'_> {
         let (declaration, call) = (&self.set_up.declaration, self.call);
         let mut state = Box::pin(State::of(self.services, declaration)).await?;
         state.started_ms = progress.started_ms;
-        let is_paused = state.directory.is_paused();
+        if state.directory.is_paused() {
+            return Err(Stopped::Paused);
+        }
         let site = state.directory.get::<Site>(Site::ID);
-        if !is_paused && site.is_some_and(|site| site.role == SiteRole::Secondary) {
+        if site.is_some_and(|site| site.role == SiteRole::Secondary) {
             return Err(Stopped::Secondary);
         }
         let origin = Origin { now_ms: state.now_ms, ..call.origin };
         let (declaration, caller) = (declaration.clone(), call.caller.clone());
         let planning = move || plan(&declaration, state, &caller, origin);
-        let mut planned = self.services.host.tasks.run_blocking(planning).await;
-        if let Ok(steps) = &mut planned {
-            if let Some(remaining) = &progress.remaining {
-                steps.retain(|step| remaining.contains(&step.id()));
-            }
-            // This also drops the steps that another node has made.
-            progress.remaining = Some(steps.iter().map(Step::id).collect());
+        let planned = self.services.host.tasks.run_blocking(planning).await;
+        let mut steps = planned.map_err(|it| self.invalid(&it))?;
+        if let Some(remaining) = &progress.remaining {
+            steps.retain(|step| remaining.contains(&step.id()));
         }
-        progress.is_refused = progress.remaining.is_none();
-        if is_paused {
-            return Err(Stopped::Paused);
-        }
-        let steps = planned.map_err(|it| self.invalid(&it))?;
         let mut problems = Vec::new();
         for step in &steps {
             match Box::pin(self.check(step)).await {
@@ -194,6 +198,8 @@ impl Run<'_> {
         if !problems.is_empty() {
             return Err(self.invalid(&problems).into());
         }
+        // This also drops the steps that another node has made.
+        progress.remaining = Some(steps.iter().map(Step::id).collect());
         Ok(steps)
     }
 

@@ -16,6 +16,7 @@ use super::state::State;
 use super::{Checked, Problem};
 use ashlar_api::Spec;
 use ashlar_api::provision::Change;
+use ashlar_api::replication::ADD_RULE;
 use ashlar_api::targets::AddTarget;
 use ashlar_iam::Transaction;
 use ashlar_s3::access::{Caller, Origin};
@@ -36,6 +37,10 @@ impl Step {
     /// The same in every plan that has this step.
     pub(super) fn id(&self) -> String {
         format!("{}:{}", self.change.line, self.change.description)
+    }
+
+    pub(super) fn replicates(&self) -> bool {
+        matches!(&self.action, Action::AdminAsOwner(spec, _) if spec.path == ADD_RULE.spec.path)
     }
 }
 
