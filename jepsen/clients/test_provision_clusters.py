@@ -1,4 +1,4 @@
-"""`server --provision` at a secondary site, after a restore, and on nodes with one role: test_provision_clusters.py BINARY [WORD]."""
+"""`server --provision` at a secondary site, after a restore or an outage, and on nodes with one role: test_provision_clusters.py BINARY [WORD]."""
 
 import shutil
 
@@ -43,6 +43,32 @@ def a_restored_cluster_serves_and_leaves_the_file_to_the_operator(new):
     node.says("run `ashlar apply` or restart")
     equal(changes(node, SMALL + "[buckets.added]"), ["create bucket added", "create key app for user app"])
     wait("the end of the remark", lambda: not any(remark.startswith("set-up") for remark in health(node)["remarks"]))
+
+
+@check
+def a_key_that_is_deleted_during_an_outage_is_not_restored(new):
+    first, second = new(), new()
+    first.start("--provision", write(first, SMALL), **SECRETS).ready()
+    [source] = first.members()
+    (second.dir / "node.toml").write_text(f'dir = "{second.dir}/node"\nroles = ["meta"]')
+    (second.dir / "token").write_text(first.token())
+    flags = "--config", "node.toml", "--join", first.internal, "--token-file", "token"
+    second.start(*flags)
+    wait("readiness", second.is_ready)
+    [target] = set(first.members()) - {source}
+    # The root stays available, but the bucket's range does not.
+    for data_range in range(1, 9):
+        first.ask("range", "move", str(data_range), "--from", str(source), "--to", str(target), "--wait")
+    second.kill()
+    first.stop()
+    first.start("--provision", write(first, SMALL), **SECRETS).says("cannot apply the set-up yet")
+    first.ask("key", "rm", "app")
+    second.start(*flags)
+    # An attempt that began before the deletion finds nothing to change.
+    outcomes = "run `ashlar apply` or restart", "setup.toml is unchanged", "setup.toml was applied"
+    wait("the end of the set-up", lambda: any(outcome in first.log() for outcome in outcomes))
+    first.ready()
+    equal(changes(first, SMALL), ["create key app for user app"])
 
 
 @check

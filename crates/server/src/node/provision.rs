@@ -75,10 +75,10 @@ impl Pending {
     }
 
     async fn run(mut self) {
-        self.await_cluster().await;
+        let delay = if self.await_cluster().await { DELAY_MAX } else { Duration::ZERO };
         let Services { host, readiness, .. } = &*self.services.clone();
         readiness.set(CONDITION, false, "applying");
-        let (deadline, mut pause) = (host.clock.now() + DELAY_MAX, FIRST_PAUSE);
+        let (deadline, mut pause) = (host.clock.now() + delay, FIRST_PAUSE);
         let (mut is_released, mut last) = (false, String::new());
         while let Some(stopped) = Box::pin(self.round()).await {
             let is_paused = matches!(stopped, Stopped::Paused);
@@ -111,18 +111,18 @@ impl Pending {
         self.release();
     }
 
-    /// The first secret creates the master key, which needs the cluster's disks.
-    async fn await_cluster(&self) {
-        let Services { host, readiness, is_setting_up, .. } = &*self.services;
+    /// Returns whether the node became ready. The first secret creates the master key, which needs the cluster's disks.
+    async fn await_cluster(&self) -> bool {
+        let Services { host, readiness, .. } = &*self.services;
         let deadline = host.clock.now() + DELAY_MAX;
         while !readiness.is_ready_except(CONDITION) {
-            // During an outage, the set-up is no reason to refuse clients or to restart the process.
+            // Keys can be revoked during a partial outage, and a set-up that waited for its end would restore them.
             if self.has_run_before() && host.clock.now() >= deadline {
-                readiness.bear(CONDITION, true);
-                is_setting_up.store(false, Ordering::Release);
+                return false;
             }
             host.clock.sleep(READINESS_POLL).await;
         }
+        true
     }
 
     /// Tries each job once, and returns the most important failure of those that remain.

@@ -88,7 +88,7 @@ pub(super) const GROUPS: &[Group] = &[
         &[
             script("packaging", 60, Load(100)),
             script("provision-chart", 15, Load(40)),
-            script("provision-clusters", 60, Load(60)),
+            script("provision-clusters", 130, Load(60)),
             script("dist", 200, HostNetwork).with(python::for_sbom),
             script("containers", 400, HostNetwork),
             script("systemd", 300, HostNetwork),
