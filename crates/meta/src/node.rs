@@ -520,10 +520,12 @@ impl MetaNode {
 
 fn status(group: &Group) -> GroupStatus {
     let metrics = group.raft.metrics().borrow_watched().clone();
+    let is_running = metrics.running_state.is_ok();
     GroupStatus {
         range: group.range,
-        leader: metrics.current_leader.filter(|_| metrics.running_state.is_ok()).map(NodeId),
-        term: metrics.current_term,
+        leader: metrics.current_leader.filter(|_| is_running).map(NodeId),
+        // A group that could not store its vote never entered that term (R7).
+        term: if is_running { metrics.current_term } else { metrics.vote.leader_id.term },
         last: metrics.last_log_index,
         applied: metrics.last_applied.map(|id| id.index),
         committed: metrics.local_committed.map(|id| id.index),
