@@ -294,7 +294,7 @@ fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
                 "restore the key file or the access to Vault, and keep the node running until then"
             }
             Some("newer metadata" | "possibly newer metadata") => {
-                "stop the nodes and repeat the recovery with all disks; releasing its hold gives up the newer metadata"
+                "stop the nodes, and repeat the recovery with all disks or the restore with `--map`; releasing its hold gives up the newer metadata"
             }
             Some("master key") => "run `ashlar master-key status`",
             Some("metadata copies") => {

@@ -1,18 +1,18 @@
 //! Destroys the metadata, and brings it back with `ashlar recover` or from a backup (`docs/operate/backup.md`).
 
 use super::Operator;
-use super::admin::retry;
-use super::holds::{Generation, State};
+use super::admin::{retry, unless_status};
+use super::holds::{Backup, Generation, State};
 use crate::machines::Machine;
 use anyhow::{Context as _, Result, bail, ensure};
 use ashlar::backup::restore_to;
 use ashlar_api::Empty;
 use ashlar_api::access::CONFIRM_RESTORE;
-use ashlar_host::{CutStyle, Disk as _, DiskImage, SimDisk};
+use ashlar_host::{CutStyle, Disk, DiskImage, SimDisk};
 use ashlar_server::recover::{self, Action, Plan, Request};
-use ashlar_types::{ClusterMap, Role};
-use std::collections::BTreeSet;
-use std::path::Path;
+use ashlar_types::{ClusterMap, Epoch, Role, RootAnswer, decode};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -57,15 +57,50 @@ impl Operator {
         let backup = self.holds.backups[self.dice.index(self.holds.backups.len())].clone();
         let ended = self.outage(0).await?;
         let index = self.dice.pick(&self.world.with_role(Role::Meta));
+        self.restore_on(index, &backup, None).await?;
+        self.access.restore(&backup.access);
+        self.start_nodes().await?;
+        let confirm =
+            || async { unless_status(409, self.admin.call(CONFIRM_RESTORE, Empty {}).await) };
+        if retry(confirm).await?.is_some() {
+            return self.check_rollback(ended, backup.state, false).await;
+        }
+        // The node lost power before it had saved the last cluster map. The refusal advises a restore with `--map`.
+        tokio::time::sleep(LOSS_MAX).await;
+        self.cut_all().await;
+        self.destroy_metadata(0)?;
+        let map = self.newer_map(index, ended.number)?;
+        let map = map.context("the confirmation is refused, although the newest map was used")?;
+        self.restore_on(index, &backup, Some(&map)).await?;
+        let next = Generation { number: ended.number + 1, state: backup.state.clone() };
+        self.holds.generations.push(ended);
+        self.resume(next, backup.state, false).await
+    }
+
+    async fn restore_on(&self, index: usize, backup: &Backup, map: Option<&[u8]>) -> Result<()> {
         let machine = self.world.take(index).context("the machine is in use")?;
-        machine.host.disk().put_image(Path::new(BACKUP), &backup.files);
+        let (dir, map_file) = (Path::new(BACKUP), Path::new(BACKUP).join("cluster-map"));
+        machine.host.disk().put_image(dir, &backup.files);
         let (host, life) = machine.host.boot();
-        let restored = Box::pin(restore_to(&host, Path::new(BACKUP), machine.config(), None)).await;
+        if let Some(map) = map {
+            host.disk.replace(&map_file, map)?;
+        }
+        let map_file = map.map(|_| map_file.as_path());
+        let restored = Box::pin(restore_to(&host, dir, machine.config(), map_file)).await;
         machine.host.cut_power(&life, CutStyle::DropAll).await;
         self.world.give_back(index, machine);
-        restored?;
-        self.access.restore(&backup.access);
-        self.resume(ended, backup.state, false).await
+        restored.map(drop)
+    }
+
+    /// The newest copy of a generation's cluster map, if this node has only older ones.
+    fn newer_map(&self, index: usize, generation: u64) -> Result<Option<Vec<u8>>> {
+        let copies = |index| map_copies(&self.world.hardware(index).disk, generation);
+        let own = copies(index)?.into_keys().max();
+        let mut all = BTreeMap::new();
+        for other in self.world.members() {
+            all.extend(copies(other)?);
+        }
+        Ok(all.pop_last().filter(|(epoch, _)| Some(*epoch) > own).map(|(_, bytes)| bytes))
     }
 
     /// Cuts the power of all nodes during writes, and deletes the metadata of all but `survivors` of them.
@@ -81,12 +116,22 @@ impl Operator {
             self.access.change(&self.admin, &self.dice).await?;
         }
         let since = Instant::now() - LOSS_MAX;
+        self.cut_all().await;
+        writer.stop().await;
+        self.destroy_metadata(survivors)?;
+        let state = State { contents: self.contents.clone(), writes: self.writes.possible(since) };
+        Ok(Generation { number, state })
+    }
+
+    async fn cut_all(&self) {
         let styles =
             [CutStyle::KeepAll, CutStyle::DropAll, CutStyle::Torn { seed: self.dice.u64() }];
         for index in self.world.members() {
             self.world.cut(index, self.dice.pick(&styles)).await;
         }
-        writer.stop().await;
+    }
+
+    fn destroy_metadata(&self, survivors: usize) -> Result<()> {
         let mut intact = self.world.with_role(Role::Meta);
         while intact.len() > survivors {
             let index = intact.swap_remove(self.dice.index(intact.len()));
@@ -94,8 +139,7 @@ impl Operator {
                 .look(index, Machine::destroy_metadata)
                 .context("the machine is in use")??;
         }
-        let state = State { contents: self.contents.clone(), writes: self.writes.possible(since) };
-        Ok(Generation { number, state })
+        Ok(())
     }
 
     /// Carries an exchange directory to the machines that the command names. Returns whether it claims to have lost nothing.
@@ -126,12 +170,25 @@ impl Operator {
 
     /// Starts the nodes, which must serve `state`.
     async fn resume(&mut self, ended: Generation, state: State, is_lossless: bool) -> Result<bool> {
+        self.start_nodes().await?;
+        retry(|| self.admin.call(CONFIRM_RESTORE, Empty {})).await?;
+        self.check_rollback(ended, state, is_lossless).await
+    }
+
+    async fn start_nodes(&self) -> Result<()> {
         for index in self.world.with_role(Role::Data) {
             remove_node_records(&self.world.hardware(index).disk)?;
         }
         self.world.start_all().await;
-        self.admin.await_ready().await?;
-        retry(|| self.admin.call(CONFIRM_RESTORE, Empty {})).await?;
+        self.admin.await_ready().await
+    }
+
+    async fn check_rollback(
+        &mut self,
+        ended: Generation,
+        state: State,
+        is_lossless: bool,
+    ) -> Result<bool> {
         self.access.check(&self.admin).await?;
         self.check_holds(ended, is_lossless).await?;
         let orphans = self.audit().await?.orphans;
@@ -140,6 +197,16 @@ impl Operator {
         self.contents = state.contents;
         self.check_data().await.map(|()| true)
     }
+}
+
+/// A machine's readable copies of a generation's cluster map, by epoch (`docs/formats/backup.md`).
+fn map_copies(disk: &(dyn Disk + 'static), generation: u64) -> Result<BTreeMap<Epoch, Vec<u8>>> {
+    let read = |dir: PathBuf| {
+        let bytes = disk.read(&dir.join(format!("cluster-map-{generation}"))).ok()?;
+        let RootAnswer::WholeMap(Some(map)) = decode(bytes.get(4..)?).ok()? else { return None };
+        Some((ClusterMap::from(*map).epoch, bytes))
+    };
+    Ok(disk.list(Path::new("/"))?.into_iter().filter_map(read).collect())
 }
 
 /// On a data node, `ashlar server` keeps the records that a recovery writes up to date. A simulated node does not, so the next
