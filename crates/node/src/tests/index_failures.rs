@@ -62,7 +62,11 @@ async fn reads_fail(fleet: &Fleet, clock: &HandClock, drain: SlotMove) {
         assert!(is_out(fleet).await);
     }
     fleet.faulty[0].heal();
-    clock.advance(Duration::from_secs(40));
+    // The store's background work also uses the disk, so the time of the last failed or slow read is not known.
+    let store = fleet.store(fleet.disks[0]);
+    let recovery = clock.advance_until(|| !store.is_index_unavailable());
+    let ended = Host::real().clock.timeout(Duration::from_secs(60), Box::pin(recovery)).await;
+    ended.expect("the disk must return once its index can be read");
     assert!(!is_out(fleet).await);
 }
 
