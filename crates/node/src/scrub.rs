@@ -167,14 +167,20 @@ impl DataNode {
         step.is_pass_end
     }
 
-    /// Repairs for as long as the damage decreases, because the next step may be half a minute
-    /// away. Uses at most half of the disk's time.
+    /// Repairs for as long as the damage decreases or more shards prove unrepairable, because the
+    /// next step may be half a minute away. Uses at most half of the disk's time.
     pub(crate) async fn heal_disk(&self, store: &Store, source: &dyn ColumnSource) {
         let clock = &self.host.clock;
+        let counts = || {
+            let failed = self.healing(store, |healing| healing.in_vain.len());
+            (store.scrub_progress().damaged, failed as u64)
+        };
         loop {
-            let (began, before) = (clock.now(), store.scrub_progress().damaged);
+            let (began, (damaged_before, failed_before)) = (clock.now(), counts());
             self.heal_some(store, source).await;
-            if !(1..before).contains(&store.scrub_progress().damaged) {
+            let (damaged, failed) = counts();
+            let has_untried = failed > failed_before && failed < damaged;
+            if !(1..damaged_before).contains(&damaged) && !has_untried {
                 return;
             }
             clock.sleep(clock.now() - began).await;
