@@ -116,7 +116,7 @@ pub(crate) async fn apply(
     // Each further round follows a new account, or a step that someone else has made.
     for _ in 0..=steps.len() {
         let Some(interruption) = run.execute(&steps, progress).await else {
-            if progress.may_be_retry && services.client.has_journal().await.map_err(failed)? {
+            if progress.may_be_retry && services.client.has_journal().await.unwrap_or(true) {
                 let durable = Box::pin(services.client.await_change(true)).await;
                 durable.map_err(ApiError::unknown)?;
             }
