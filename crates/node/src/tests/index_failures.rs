@@ -6,7 +6,7 @@ use super::fleet::{Fleet, PG, extent};
 use super::moves::meta;
 use crate::copy::CopyError;
 use crate::{DataService, DiskCondition};
-use ashlar_host::{Fault, Host, Operation, Trouble};
+use ashlar_host::{Clock, Fault, Host, Operation, Trouble};
 use ashlar_types::{DiskAnswer, DiskQuery, PgId, Profile, Slot, SlotMove};
 use ashlar_wire::proto::PingRequest;
 use ashlar_wire::proto::data_server::Data;
@@ -62,11 +62,15 @@ async fn reads_fail(fleet: &Fleet, clock: &HandClock, drain: SlotMove) {
         assert!(is_out(fleet).await);
     }
     fleet.faulty[0].heal();
-    // The store's background work also uses the disk, so the time of the last failed or slow read is not known.
-    let store = fleet.store(fleet.disks[0]);
-    let recovery = clock.advance_until(|| !store.is_index_unavailable());
-    let ended = Host::real().clock.timeout(Duration::from_secs(60), Box::pin(recovery)).await;
-    ended.expect("the disk must return once its index can be read");
+    let (store, healed) = (fleet.store(fleet.disks[0]), clock.now());
+    while store.is_index_unavailable() {
+        // The disk is out for a minute after a failed read, and a background read may still fail within that minute.
+        assert!(clock.now() - healed < Duration::from_secs(120), "the disk does not return");
+        clock.advance(Duration::from_secs(1));
+        // Reads take real time, during which the manual clock must not run on.
+        let answered = Box::pin(until(|| !store.is_silent()));
+        Host::real().clock.timeout(Duration::from_secs(60), answered).await.unwrap();
+    }
     assert!(!is_out(fleet).await);
 }
 

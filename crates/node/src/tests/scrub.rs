@@ -41,12 +41,8 @@ async fn d5_what_nobody_can_heal_keeps_no_other_shard_from_being_healed() {
     }
     let others = Others { fleet: fleet.clone(), lost_up_to: extent(LOST) };
     let store = fleet.store(fleet.disks[0]);
-    let mut steps = 0;
-    while store.damaged_shards().len() as u64 > LOST {
-        fleet.nodes[0].scrub_once(&others).await;
-        steps += 1;
-        assert!(steps <= 3, "the last ones are never tried");
-    }
+    fleet.nodes[0].heal_disk(&store, &others).await;
+    assert_eq!(store.damaged_shards().len() as u64, LOST);
     for counter in [LOST + 1, LOST + 2] {
         assert!(fleet.has(fleet.disks[0], counter, SLOT).await);
     }

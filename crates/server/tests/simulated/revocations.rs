@@ -212,7 +212,9 @@ async fn o4_a_recovery_that_missed_a_revocation_cannot_be_confirmed_until_it_is_
     access.store.boot(&ALL).await;
     sleep_ms(10_000).await;
     let refusal = access.member().api().call(&CONFIRM_RESTORE, &Empty {}).await.unwrap_err();
-    assert!(refusal.message.contains("--from-generation 0"), "{refusal}");
+    for advice in ["--from-generation 0", "`--map` and the newest file `cluster-map-0`"] {
+        assert!(refusal.message.contains(advice), "{refusal}");
+    }
     assert!(access.auth().resolve(&access.revoked[0], None).await.is_err());
 
     access.store.lose(&[1, 2]).await;
