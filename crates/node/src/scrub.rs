@@ -171,26 +171,25 @@ impl DataNode {
     /// next step may be half a minute away. Uses at most half of the disk's time.
     pub(crate) async fn heal_disk(&self, store: &Store, source: &dyn ColumnSource) {
         let clock = &self.host.clock;
-        let counts = || {
-            let failed = self.healing(store, |healing| healing.in_vain.len());
-            (store.scrub_progress().damaged, failed as u64)
-        };
         loop {
-            let (began, (damaged_before, failed_before)) = (clock.now(), counts());
-            self.heal_some(store, source).await;
-            let (damaged, failed) = counts();
-            let has_untried = failed > failed_before && failed < damaged;
-            if !(1..damaged_before).contains(&damaged) && !has_untried {
+            let (began, before) = (clock.now(), store.scrub_progress().damaged);
+            let has_new_failures = self.heal_some(store, source).await;
+            let damaged = store.scrub_progress().damaged;
+            let has_untried = self.healing(store, |it| (it.in_vain.len() as u64) < damaged);
+            if !((1..before).contains(&damaged) || (has_new_failures && has_untried)) {
                 return;
             }
+            report_progress(store);
             clock.sleep(clock.now() - began).await;
         }
     }
 
-    async fn heal_some(&self, store: &Store, source: &dyn ColumnSource) {
+    /// Returns whether a shard has proved unrepairable for the first time.
+    async fn heal_some(&self, store: &Store, source: &dyn ColumnSource) -> bool {
         if !store.usage().writable {
-            return;
+            return false;
         }
+        let mut has_new_failures = false;
         for key in self.next_to_heal(store) {
             let Ok(Some(meta)) = store.lookup(key).await else { continue };
             let missed = self.healing(store, |healing| healing.in_vain.get(&key).copied());
@@ -207,6 +206,7 @@ impl DataNode {
                 Err(error) => {
                     if let HealError::Others { from, .. } = error {
                         self.healing(store, |healing| healing.in_vain.insert(key, from));
+                        has_new_failures |= missed.is_none();
                     }
                     // Every step retries, so log only the first failure.
                     if missed.is_none() {
@@ -215,6 +215,7 @@ impl DataNode {
                 }
             }
         }
+        has_new_failures
     }
 
     /// The next damaged shards in round-robin order, so that unrepairable ones do not starve the
