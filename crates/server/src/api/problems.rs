@@ -287,9 +287,7 @@ fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
     }
     let describe = |(text, names): (&str, Vec<&str>)| {
         let remedy = match text.split(':').next() {
-            Some("set-up") => {
-                "correct the file and restart the node, or change the cluster; the node keeps trying"
-            }
+            Some("set-up") => "resolve the cause, then run `ashlar apply` or restart the node",
             Some("external key") => {
                 "restore the key file or the access to Vault, and keep the node running until then"
             }

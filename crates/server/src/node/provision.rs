@@ -113,11 +113,14 @@ impl Pending {
 
     /// Returns whether the node became ready. The first secret creates the master key, which needs the cluster's disks.
     async fn await_cluster(&self) -> bool {
-        let Services { host, readiness, .. } = &*self.services;
+        let Services { host, readiness, is_setting_up, .. } = &*self.services;
         let deadline = host.clock.now() + DELAY_MAX;
         while !readiness.is_ready_except(CONDITION) {
-            // Keys can be revoked during a partial outage, and a set-up that waited for its end would restore them.
             if self.has_run_before() && host.clock.now() >= deadline {
+                // During an outage, the set-up is no reason to refuse clients or to restart the process.
+                readiness.bear(CONDITION, true);
+                is_setting_up.store(false, Ordering::Release);
+                // Keys can be revoked during a partial outage, and a set-up that waited for its end would restore them.
                 return false;
             }
             host.clock.sleep(READINESS_POLL).await;
