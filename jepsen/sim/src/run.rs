@@ -280,7 +280,7 @@ pub(crate) async fn heal(world: &World, options: &Options) {
 }
 
 /// Joins the nodes that did not join during the faults.
-async fn all_join(world: &World) -> Result<()> {
+pub(crate) async fn all_join(world: &World) -> Result<()> {
     let began = Instant::now();
     while let Some(outsider) = world.outsider() {
         match world.join(outsider, 0).await {

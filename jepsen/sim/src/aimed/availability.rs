@@ -8,7 +8,7 @@ use crate::record::Recorder;
 use crate::world::World;
 use ashlar::node::RunningNode;
 use ashlar_host::{CutStyle, DiskPace, Passage};
-use ashlar_types::{NodeId, RangeId, ReplicaMove, SettingKind};
+use ashlar_types::{NodeId, RangeId, ReplicaMove, SettingKind, WorkKind};
 use futures::future::{join, join_all, join3};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -65,7 +65,10 @@ pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
     });
     let stored = timed(readers[0].put_of(0, "wide", WIDE_BYTES)).await;
     check_stall(recorder, "before the fault", stored, SETUP_TIMEOUT);
+    // Re-encoding also moves shards between nodes, which would count as relayed traffic.
+    set_recode_paused(world, recorder, true).await;
     relayed_streams(world, recorder, &mut readers[0]).await;
+    set_recode_paused(world, recorder, false).await;
     for (name, passage, is_cut) in PARTITIONS {
         let Some(leader) = recovered_leader(world, recorder, name).await else { return };
         let (strike, at) = (recorder.strike("partial-partitions", name.into()), recorder.now_us());
@@ -97,6 +100,19 @@ pub(crate) async fn partial_partitions(world: &World, recorder: &Recorder) {
         world.fabric().heal();
         check_stall(recorder, name, stall, stall_limit(election));
         recorder.healed(strike, at, &format!("longest stall {stall:?}, election {election:?}"));
+    }
+}
+
+async fn set_recode_paused(world: &World, recorder: &Recorder, is_paused: bool) {
+    let request = move |client: ashlar_client::Client| async move {
+        if is_paused {
+            client.pause_work(WorkKind::Recode, None, true).await.ok()
+        } else {
+            client.resume_work(WorkKind::Recode).await.ok()
+        }
+    };
+    if ask(world, SETUP_TIMEOUT, request).await.is_none() {
+        recorder.find("L1", "re-encoding cannot be paused or resumed".to_owned());
     }
 }
 

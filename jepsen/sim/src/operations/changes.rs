@@ -6,6 +6,7 @@ use super::writes::content;
 use super::{BUCKET, Operator, topology};
 use crate::client::body;
 use crate::options::Fault;
+use crate::run::all_join;
 use anyhow::Result;
 use ashlar::bucket_profile::{AskProfile, ProfileWish};
 use ashlar_api::history::{CREATE_SNAPSHOT, SelectSnapshot};
@@ -78,6 +79,8 @@ impl Operator {
         }
         let is_changed = retry(|| topology::change(&self.admin, &self.options, fault)).await?;
         let is_removed = topology::finish_removal(&self.admin).await?;
+        // An attempt that failed may have left a new machine outside the cluster.
+        all_join(&self.world).await?;
         self.admin.await_ready().await?;
         Ok(if fault == Fault::RemoveNode { is_removed } else { is_changed })
     }
