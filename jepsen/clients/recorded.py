@@ -92,7 +92,7 @@ def end_of(error):
     if not isinstance(error, ClientError):
         return UNKNOWN
     status, code = error.response["ResponseMetadata"]["HTTPStatusCode"], error.response["Error"]["Code"]
-    if status in (503, 507) or code == "OperationAborted":
+    if status in (503, 507) or code in ("OperationAborted", "RequestTimeTooSkewed"):
         return "fail", "unavailable"
     if status >= 500 and status != 501:
         return UNKNOWN

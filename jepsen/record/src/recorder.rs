@@ -595,7 +595,7 @@ impl End {
 /// How a write ended (C7), and why where it was refused.
 fn end_of_write(answer: &Result<Answer, Trouble>) -> (Outcome, End) {
     let (outcome, why) = match answer {
-        Ok(answer) => (answer.outcome(), why_refused(answer.status)),
+        Ok(answer) => (answer.outcome(), why_refused(answer)),
         Err(trouble) => (trouble.outcome(), Why::Unavailable),
     };
     let end = match outcome {
@@ -606,8 +606,11 @@ fn end_of_write(answer: &Result<Answer, Trouble>) -> (Outcome, End) {
     (outcome, end)
 }
 
-fn why_refused(status: StatusCode) -> Why {
-    match status {
+fn why_refused(answer: &Answer) -> Why {
+    let is_skewed = || String::from_utf8_lossy(&answer.body).contains("RequestTimeTooSkewed");
+    match answer.status {
+        // A gateway whose clock is wrong says nothing about the object.
+        StatusCode::FORBIDDEN if is_skewed() => Why::Unavailable,
         StatusCode::PRECONDITION_FAILED => Why::Condition,
         StatusCode::NOT_FOUND => Why::Missing,
         StatusCode::SERVICE_UNAVAILABLE | StatusCode::INSUFFICIENT_STORAGE => Why::Unavailable,
@@ -728,7 +731,12 @@ mod tests {
         assert_eq!(ended(404), (Kind::Fail, Some(Why::Missing)));
         assert_eq!(ended(503), (Kind::Fail, Some(Why::Unavailable)));
         assert_eq!(ended(400), (Kind::Fail, Some(Why::Refused)));
+        assert_eq!(ended(403), (Kind::Fail, Some(Why::Refused)));
         assert_eq!(ended(500), (Kind::Info, None));
+        let body = Bytes::from_static(b"<Error><Code>RequestTimeTooSkewed</Code></Error>");
+        let skewed =
+            Answer { status: StatusCode::FORBIDDEN, headers: http::HeaderMap::new(), body };
+        assert_eq!(why_refused(&skewed), Why::Unavailable);
         let (_, cut) = end_of_write(&Err(Trouble::Cut("reset".into())));
         assert_eq!(cut.kind, Kind::Info);
         let (_, refused) = end_of_write(&Err(Trouble::Refused("no listener".into())));
