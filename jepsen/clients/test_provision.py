@@ -307,7 +307,7 @@ def a_conflict_keeps_an_empty_cluster_unready_but_takes_no_objects_offline(new):
 
     node.ask("key", "rm", "app")
     node.ask("bucket", "history", "photos", "--keep", "1d", "--accept")
-    node.says("run `ashlar apply` or restart")
+    node.says("changes are pending")
     refused(403, "InvalidAccessKeyId", s3_as(node, "app", SECRETS["APP_SECRET"]).list_buckets)
     text = (node.dir / "setup.toml").read_text()
     assert "create key app for user app" not in changes(node, text.replace("}]", ", active = false }]"))

@@ -40,7 +40,7 @@ def a_restored_cluster_serves_and_leaves_the_file_to_the_operator(new):
     equal(buckets(node.s3), ["photos"])
     node.ask("key", "rm", "app")
     node.ask("cluster", "confirm-restore")
-    node.says("run `ashlar apply` or restart")
+    node.says("changes are pending")
     equal(changes(node, SMALL + "[buckets.added]"), ["create bucket added", "create key app for user app"])
     wait("the end of the remark", lambda: not any(remark.startswith("set-up") for remark in health(node)["remarks"]))
 
@@ -65,7 +65,7 @@ def a_key_that_is_deleted_during_an_outage_is_not_restored(new):
     first.ask("key", "rm", "app")
     second.start(*flags)
     # An attempt that began before the deletion finds nothing to change.
-    outcomes = "run `ashlar apply` or restart", "setup.toml is unchanged", "setup.toml was applied"
+    outcomes = "changes are pending", "setup.toml is unchanged", "setup.toml was applied"
     wait("the end of the set-up", lambda: any(outcome in first.log() for outcome in outcomes))
     first.ready()
     equal(changes(first, SMALL), ["create key app for user app"])

@@ -200,8 +200,7 @@ impl Port {
 }
 
 fn removed(request: &Request<Body>) -> Response<Body> {
-    const MESSAGE: &str =
-        "this node was removed from the cluster: join again with empty directories";
+    const MESSAGE: &str = "this node is not a member of the cluster: if it was removed, join again with empty directories; after a restore, keep its data and restore again with `--map`";
     let response = forbidden("removed", MESSAGE);
     let is_grpc = request
         .headers()

@@ -97,7 +97,10 @@ impl Sink {
                 target.is_operator_target,
                 "the URL must start with https:// or http://; only the cluster's operator can add a broker"
             );
-            ensure!(secrets.signing_secret.is_none(), "only a webhook has a signing secret");
+            ensure!(
+                secrets.signing_secret.is_none(),
+                "only a webhook has a signing secret, and its URL starts with https:// or http://"
+            );
             let settings = Settings {
                 url: &secrets.url,
                 topic: target.topic.as_deref().unwrap_or_default(),

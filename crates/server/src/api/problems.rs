@@ -15,6 +15,7 @@ const DISKS_NAMED_MAX: usize = 6;
 /// The remedy of every shortage of disk space.
 pub(super) const ADD_SPACE: &str =
     "add disks with `ashlar disk add`, or delete objects in buckets without a history";
+const REPEAT_RECOVERY: &str = "stop the nodes, and repeat the recovery with all disks or the restore with `--map`; releasing its hold gives up the newer metadata";
 const BRING_BACK: &str = "check the devices, their controller and their mounts, then start or restart the node; keep the contents of every disk";
 
 /// Findings that the status does not contain.
@@ -32,12 +33,17 @@ pub(super) struct Evidence {
 
 /// The problems, worst first.
 pub(super) fn find(status: &Status, evidence: &Evidence) -> Vec<Problem> {
-    let lost_objects = evidence.lost_objects;
+    let (lost_objects, reports) = (evidence.lost_objects, reported_by(&status.nodes));
     let mut problems = Vec::from_iter(availability(status, evidence));
     if lost_objects > 0 {
         let caveat =
             evidence.unreachable_objects.map_or(", but the cluster has changed since", |_| "");
-        let remedy = "list them with `ashlar cluster lost`; restore the listed versions from another copy, or run `ashlar cluster lost --accept`; `ashlar cluster audit` updates this count";
+        let remedy = match reports.iter().any(|report| report.remedy == REPEAT_RECOVERY) {
+            true => "resolve the warning about newer metadata first, which may bring them back",
+            false => {
+                "list them with `ashlar cluster lost`; restore the listed versions from another copy, or run `ashlar cluster lost --accept`; `ashlar cluster audit` updates this count"
+            }
+        };
         problems.push(problem(
             Critical,
             format!("the last audit found {lost_objects} lost objects{caveat}"),
@@ -66,7 +72,7 @@ pub(super) fn find(status: &Status, evidence: &Evidence) -> Vec<Problem> {
     problems.extend(evidence.target_problems.clone());
     problems.extend(status.jobs.iter().filter_map(of_job));
     if status.has_quorum {
-        problems.extend(reported_by(&status.nodes));
+        problems.extend(reports);
     }
     problems.dedup_by(|one, other| one.summary == other.summary);
     problems.sort_by_key(|problem| Reverse(problem.severity));
@@ -287,13 +293,13 @@ fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
     }
     let describe = |(text, names): (&str, Vec<&str>)| {
         let remedy = match text.split(':').next() {
-            Some("set-up") => "resolve the cause, then run `ashlar apply` or restart the node",
+            Some("set-up") => {
+                "resolve the cause, then run `ashlar apply`; if the file is wrong, or declares something that was deleted on purpose, correct it and restart the node"
+            }
             Some("external key") => {
                 "restore the key file or the access to Vault, and keep the node running until then"
             }
-            Some("newer metadata" | "possibly newer metadata") => {
-                "stop the nodes, and repeat the recovery with all disks or the restore with `--map`; releasing its hold gives up the newer metadata"
-            }
+            Some("newer metadata" | "possibly newer metadata") => REPEAT_RECOVERY,
             Some("master key") => "run `ashlar master-key status`",
             Some("metadata copies") => {
                 "replace the node's failed disks, free space on its full ones, or add a disk with `ashlar disk add`"

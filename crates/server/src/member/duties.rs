@@ -83,7 +83,7 @@ impl Duties {
             self.readiness.set(
                 "member",
                 map.nodes.contains_key(&self.node),
-                "this node was removed, or the cluster was restored from a backup that predates it: join again with empty directories",
+                "this node is not in the cluster map: if it was removed, join again with empty directories; after a restore, keep its data and restore again with `--map`",
             );
             let placed = map.wide.is_some();
             self.readiness.set(

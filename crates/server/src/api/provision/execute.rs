@@ -109,7 +109,9 @@ pub(crate) async fn apply(
     let may_be_late = |step: &Step| progress.has_begun && step.replicates();
     if let Some(step) = steps.iter().find(|step| progress.is_overdue && !may_be_late(step)) {
         let Change { line, description, .. } = &step.change;
-        let advice = format!("run `ashlar apply` or restart the node to {description}");
+        let advice = format!(
+            "changes are pending, and the first is to {description}; `ashlar apply --dry-run` lists all"
+        );
         return Err(ApiError::conflict(Problem::new(*line, advice).in_file(&set_up.name)).into());
     }
     progress.has_begun = true;
