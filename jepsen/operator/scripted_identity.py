@@ -16,6 +16,7 @@ from store import Store
 def a_peer_with_unmounted_disks_does_not_join_as_a_new_node(store: Store) -> None:
     steps.deploy(store, 3, 2)
     node = store.nodes[2]
+    await_recorded_mounts(store, node)
     store.stop([node])
     with contextlib.ExitStack() as stack:
         for disk in node.disks:
@@ -84,6 +85,7 @@ def a_disk_of_another_store_is_refused_in_any_position(store: Store) -> None:
 def an_unmounted_directory_is_not_formatted(store: Store) -> None:
     steps.deploy(store, 1, 3)
     node = store.nodes[0]
+    await_recorded_mounts(store, node)
     old, new = node.disks[2], node.new_disk()
     node.disks.append(new)
     with steps.impaired(store, [old, new], "unmounted"):
@@ -119,6 +121,16 @@ def expect_refusal(node: Node, peers: list[Node], reason: str, *flags: str) -> N
     assert node.process.wait(TIMEOUT_SECONDS) != 0, node.output()
     assert reason in node.output(), node.output()
     node.stop()
+
+
+def await_recorded_mounts(store: Store, node: Node) -> None:
+    """A new cluster is ready before it has raised its apply version, which the record needs."""
+
+    def require_record() -> None:
+        if "recorded this node's mount points" not in node.output():
+            raise Unavailable(f"{node.name} has not logged it")
+
+    store.until("the record of the mount points", require_record)
 
 
 def modification_times(disks: list[Disk]) -> dict[Path, int]:

@@ -109,6 +109,7 @@ async fn record(host: &Host, client: &Client, data: &DataNode, node: NodeId) -> 
     if new != old {
         let paths = new.iter().filter_map(|path| path.to_str()).map(str::to_owned).collect();
         client.root(RootOp::SetMountPoints { node, paths }).await?;
+        tracing::info!(count = new.len(), "recorded this node's mount points");
     }
     Ok(())
 }
