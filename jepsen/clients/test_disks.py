@@ -24,6 +24,14 @@ def problems(node):
     return "; ".join(problem["summary"] for problem in status(node)["problems"])
 
 
+def metrics(node):
+    connection = HTTPConnection(node.admin, timeout=30)
+    connection.request("GET", "/metrics")
+    lines = connection.getresponse().read().decode().splitlines()
+    samples = (line.rsplit(" ", 1) for line in lines if line.startswith("ashlar_"))
+    return {name: float(value) for name, value in samples}
+
+
 def until_healthy(node, disks):
     wait("health", lambda: verdict(node)[0] == "healthy")
     equal([disk["state"] for disk in status(node)["disks"]], ["healthy"] * disks)
@@ -230,19 +238,28 @@ def metrics_show_the_capacity_and_the_largest_buckets(new):
     node.s3.create_bucket(Bucket="a-smaller-one")
     Objects(node.s3)
 
-    def metrics():
-        connection = HTTPConnection(node.admin, timeout=30)
-        connection.request("GET", "/metrics")
-        lines = connection.getresponse().read().decode().splitlines()
-        samples = (line.rsplit(" ", 1) for line in lines if line.startswith("ashlar_"))
-        return {name: float(value) for name, value in samples}
-
-    wait("the bucket", lambda: metrics().get(f'ashlar_bucket_bytes{{bucket="{BUCKET}"}}') == sum(SIZES))
-    page = metrics()
+    wait("the bucket", lambda: metrics(node).get(f'ashlar_bucket_bytes{{bucket="{BUCKET}"}}') == sum(SIZES))
+    page = metrics(node)
     assert not any("a-smaller-one" in name for name in page)
     equal((page["ashlar_cluster_buckets"], page['ashlar_cluster_fault_tolerance{domain="disk"}']), (2, 0))
     equal(page["ashlar_cluster_capacity_bytes"], status(node)["capacity"]["raw_bytes"])
     assert 0 < page["ashlar_cluster_free_bytes"] < page["ashlar_cluster_capacity_bytes"]
+
+
+@check
+def a_replaced_disk_leaves_no_scrub_alert(new):
+    node = new(1)
+    config = "dir = 'd1/node'\ndata.disks = ['d1/disk']\ndata.scrub_cycle_seconds = 3600"
+    (node.dir / "node.toml").write_text(config, encoding="utf-8")
+    filled(node.start("--config", "node.toml"))
+    (node.dir / "d2").mkdir()
+    [first] = status(node)["disks"]
+    node.ask("disk", "add", "node-1", node.dir / "d2")
+    [added] = {disk["disk"] for disk in status(node)["disks"]} - {first["disk"]}
+    age = f'ashlar_scrub_verified_age_seconds{{disk="{added}"}}'
+    wait("a scrub", lambda: metrics(node).get(age))
+    replace(node, "d2", "d3")
+    wait("the end of the age", lambda: metrics(node)[age] == 0)
 
 
 if __name__ == "__main__":

@@ -106,7 +106,10 @@ impl DataNode {
         let removed = async { drop(served.wait_for(|stores| !stores.contains_key(&disk)).await) };
         tokio::select! {
             biased;
-            () = removed => disk,
+            () = removed => {
+                clear_progress(disk);
+                disk
+            }
             disk = self.scrub_disk(store.clone(), source) => disk,
             never = Box::pin(crate::reclaim::run(&store, &*self.host.clock)) => match never {},
         }
@@ -251,6 +254,12 @@ fn report_progress(store: &Store) {
     if let Some(age) = progress.verified_age_ms.map(Duration::from_millis) {
         metrics::gauge!("ashlar_scrub_verified_age_seconds", "disk" => disk).set(age.as_secs_f64());
     }
+}
+
+/// Ends the alerts about a disk that has left service. A gauge cannot be removed.
+fn clear_progress(disk: DiskId) {
+    metrics::gauge!("ashlar_scrub_damaged_shards", "disk" => disk.to_string()).set(0.0);
+    metrics::gauge!("ashlar_scrub_verified_age_seconds", "disk" => disk.to_string()).set(0.0);
 }
 
 /// The step interval at which `used` bytes are verified within the cycle.
