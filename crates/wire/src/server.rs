@@ -200,7 +200,7 @@ impl Port {
 }
 
 fn removed(request: &Request<Body>) -> Response<Body> {
-    const MESSAGE: &str = "this node is not a member of the cluster: if it was removed, join again with empty directories; after a restore, keep its data and restore again with `--map`";
+    const MESSAGE: &str = "this node is not a member of the cluster: if it was removed, join again with empty directories; after a restore or recovery, keep its data and read \"Recover, back up and restore\" in the manual";
     let response = forbidden("removed", MESSAGE);
     let is_grpc = request
         .headers()

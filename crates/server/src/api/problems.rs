@@ -15,7 +15,7 @@ const DISKS_NAMED_MAX: usize = 6;
 /// The remedy of every shortage of disk space.
 pub(super) const ADD_SPACE: &str =
     "add disks with `ashlar disk add`, or delete objects in buckets without a history";
-const REPEAT_RECOVERY: &str = "stop the nodes, and repeat the recovery with all disks or the restore with `--map`; releasing its hold gives up the newer metadata";
+const REPEAT_RECOVERY: &str = "stop the nodes, and repeat the recovery with all disks or the restore on the same node with `--map`; releasing its hold gives up the newer metadata";
 const BRING_BACK: &str = "check the devices, their controller and their mounts, then start or restart the node; keep the contents of every disk";
 
 /// Findings that the status does not contain.
@@ -39,7 +39,7 @@ pub(super) fn find(status: &Status, evidence: &Evidence) -> Vec<Problem> {
         let caveat =
             evidence.unreachable_objects.map_or(", but the cluster has changed since", |_| "");
         let remedy = match reports.iter().any(|report| report.remedy == REPEAT_RECOVERY) {
-            true => "resolve the warning about newer metadata first, which may bring them back",
+            true => "resolve the report of newer metadata first, which may bring them back",
             false => {
                 "list them with `ashlar cluster lost`; restore the listed versions from another copy, or run `ashlar cluster lost --accept`; `ashlar cluster audit` updates this count"
             }
@@ -294,7 +294,7 @@ fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
     let describe = |(text, names): (&str, Vec<&str>)| {
         let remedy = match text.split(':').next() {
             Some("set-up") => {
-                "resolve the cause, then run `ashlar apply`; if the file is wrong, or declares something that was deleted on purpose, correct it and restart the node"
+                "if the file is wrong, or declares something that was deleted on purpose, correct it on every node and restart this one; otherwise resolve the cause, then run `ashlar apply FILE`"
             }
             Some("external key") => {
                 "restore the key file or the access to Vault, and keep the node running until then"

@@ -83,7 +83,7 @@ impl Duties {
             self.readiness.set(
                 "member",
                 map.nodes.contains_key(&self.node),
-                "this node is not in the cluster map: if it was removed, join again with empty directories; after a restore, keep its data and restore again with `--map`",
+                "this node is not in the cluster map: if it was removed, join again with empty directories; after a restore or recovery, keep its data and read \"Recover, back up and restore\" in the manual",
             );
             let placed = map.wide.is_some();
             self.readiness.set(

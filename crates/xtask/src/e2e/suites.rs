@@ -78,6 +78,7 @@ pub(super) const GROUPS: &[Group] = &[
         &[
             script("space", 600, Load(120)),
             script("full-replacement", 300, Load(80)),
+            script("restore", 150, Load(40)),
             script("hung-disks", 360, IdleMachine),
         ],
     ),

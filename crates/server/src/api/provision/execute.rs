@@ -110,7 +110,7 @@ pub(crate) async fn apply(
     if let Some(step) = steps.iter().find(|step| progress.is_overdue && !may_be_late(step)) {
         let Change { line, description, .. } = &step.change;
         let advice = format!(
-            "changes are pending, and the first is to {description}; `ashlar apply --dry-run` lists all"
+            "changes are pending, and the first is to {description}; `ashlar apply FILE --dry-run` lists all"
         );
         return Err(ApiError::conflict(Problem::new(*line, advice).in_file(&set_up.name)).into());
     }
