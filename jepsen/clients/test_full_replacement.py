@@ -38,8 +38,11 @@ def replace_when_full(place: Site, count: int, position: int, fails: bool) -> No
     wait("the end of the job or of the space", lambda: job.poll() is not None or (fails and is_out_of_space(node)))
     if job.poll() is None:
         # The rebuild also creates the shards that the old disk missed while it was full.
-        free = node.listed(new)["free_bytes"]
-        assert free < LARGE // 4, f"the job stopped although {free} bytes are free"
+        held = node.listed(new)
+        assert held["free_bytes"] < LARGE // 4, f"the job stopped although space is free: {held}"
+        # The disk holds at most one of four data columns of each object.
+        assert held["shard_bytes"] < 1.05 * sum(size for _, size in objects.written) / 4, held
+        objects.verify(node.s3)
         for key, _ in objects.written[:DELETED]:
             node.s3.delete_object(Bucket=BUCKET, Key=key)
         del objects.written[:DELETED]

@@ -3,9 +3,9 @@
 import shutil
 
 from deployment import main
-from launcher import ASHLAR, ENV, KEYS, run, site, wait
+from launcher import ASHLAR, ENV, KEYS, peers, run, site, wait
 from suite import CHECKS, check, equal
-from test_provision import SECRETS, SMALL, apply, buckets, changes, health, write
+from test_provision import SECRETS, SMALL, apply, buckets, changes, health, status, write
 
 CHECKS.clear()  # Importing test_provision has registered its checks.
 
@@ -69,6 +69,20 @@ def a_key_that_is_deleted_during_an_outage_is_not_restored(new):
     wait("the end of the set-up", lambda: any(outcome in first.log() for outcome in outcomes))
     first.ready()
     equal(changes(first, SMALL), ["create key app for user app"])
+
+
+@check
+def a_restarted_node_is_live_during_an_outage(new):
+    nodes = [new() for _ in range(3)]
+    flags = peers(nodes), "--provision", write(nodes[0], SMALL)
+    for node in [node.start(*flags, **SECRETS) for node in nodes]:
+        node.ready()
+    for node in nodes:
+        node.kill()
+    alone = nodes[0].start(*flags, **SECRETS)
+    equal(wait("the first answer", lambda: status(alone.public, "/minio/health/live")), 503)
+    wait("liveness", lambda: status(alone.public, "/minio/health/live") == 200)
+    assert not alone.is_ready()
 
 
 @check
