@@ -28,6 +28,8 @@ def a_restore_with_an_outdated_map_is_reported_and_can_be_repeated(new):
     node = new(3).start().ready()
     objects = Objects(node.s3)
     objects.add(node.s3, [300_000] * 10)
+    # Without users, a restore needs no confirmation.
+    node.ask("key", "create", "app", "--policy", "readwrite")
     node.ask("backup", "save", node.dir / "backup", "--keep-deleted")
     node.stop()
     shutil.copy(node.dir / "d1/node/cluster-map-0", node.dir / "old-map")
@@ -41,7 +43,7 @@ def a_restore_with_an_outdated_map_is_reported_and_can_be_repeated(new):
         node.ask("disk", "drain", disk, "--wait")
     wait("empty disks", lambda: all(disk["shards"] == 0 for disk in disks(node) if disk["disk"] in originals))
     node.stop()
-    shutil.copy(node.dir / "d1/node/cluster-map-0", node.dir / "new-map")
+    shutil.copy(node.dir / "d4/cluster-map-0", node.dir / "new-map")
 
     restore(node, "old-map")
     wait("the report", lambda: any("newer metadata" in summary for summary in problems(node)))
