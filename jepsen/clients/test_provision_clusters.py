@@ -5,7 +5,16 @@ import shutil
 from deployment import main
 from launcher import ASHLAR, ENV, KEYS, peers, run, site, wait
 from suite import CHECKS, check, equal
-from test_provision import SECRETS, SMALL, apply, buckets, changes, health, status, write
+from test_provision import (
+    SECRETS,
+    SMALL,
+    apply,
+    buckets,
+    changes,
+    health,
+    status,
+    write,
+)
 
 CHECKS.clear()  # Importing test_provision has registered its checks.
 
