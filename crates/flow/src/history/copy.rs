@@ -153,7 +153,7 @@ impl Copier<'_> {
         match self.current(&at).await? {
             now if fingerprint(now) == fingerprint(*new) => return Ok(()),
             now if now != *old && !bug!("restore-overwrites-clients") => {
-                return Err(KeyError::Conflict);
+                return Err(mismatch(now, *old));
             }
             _ => {}
         }
@@ -401,6 +401,17 @@ impl Copier<'_> {
             () = self.stop.requested() => Err(KeyError::Stopped),
             result = work => result,
         }
+    }
+}
+
+/// Apply version 15 changes half of every fingerprint. If only that half differs, the restore must start again with the
+/// new version, whose range command can tell whether a client has changed the key.
+fn mismatch(now: Option<KeyState>, old: Option<KeyState>) -> KeyError {
+    let stable_part = |state: KeyState| (state.modified_ms, state.copied_fingerprint());
+    if now.map(stable_part) == old.map(stable_part) {
+        KeyError::Transient(anyhow::anyhow!("the cluster's apply version was raised"))
+    } else {
+        KeyError::Conflict
     }
 }
 

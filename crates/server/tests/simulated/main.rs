@@ -21,6 +21,7 @@ mod range_workers;
 mod rebalance;
 mod recover;
 mod rejoin;
+mod restore_upgrade;
 mod revocations;
 mod space;
 mod storage_policy;
