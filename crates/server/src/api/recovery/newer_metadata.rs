@@ -148,7 +148,7 @@ fn describe_possible(generation: u64) -> String {
 
 fn describe(generation: u64) -> String {
     format!(
-        "a disk has newer metadata than the recovery or restore used, so objects may be missing and revoked keys may work; `ashlar recover --from-generation {generation}` returns to it, or a restore can be repeated with `--map` and the newest file `cluster-map-{generation}` of all disks; either discards the writes since"
+        "a disk has newer metadata than the recovery or restore used, so objects may be missing and revoked keys may work; `ashlar recover --from-generation {generation}` returns to it, or a restore can be repeated on the same node with `--map` and the newest file `cluster-map-{generation}` of all disks; either discards the writes since"
     )
 }
 
