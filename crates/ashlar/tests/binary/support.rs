@@ -172,7 +172,7 @@ impl Drop for Process {
 /// Runs a command that must succeed, and returns its standard output.
 pub(crate) fn succeeds(command: &mut Command) -> String {
     let mut process = Process::spawn(command);
-    assert!(process.wait().success(), "{}", process.stderr());
+    assert!(process.wait().success(), "{}{}", process.stdout(), process.stderr());
     process.stdout()
 }
 
