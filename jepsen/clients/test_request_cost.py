@@ -8,15 +8,18 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from http.client import HTTPConnection
 from pathlib import Path
 
-from launcher import ASHLAR, SINGLE_ENV, Server, run
+from launcher import ASHLAR, SINGLE_ENV, TIMEOUT_SECONDS, Server, run
 from suite import content, equal
 
-# Requests of each kind.
-COUNT = 100
+# Profiles of each operation. Each takes two requests.
+COUNT = 50
 # A function that runs once per request, under both of rustc's mangling schemes. callgrind starts a new profile there.
-BOUNDARY = ["ashlar_s3::protocol::request::Request::parse", "<ashlar_s3::protocol::request::Request>::parse"]
+START = ["ashlar_s3::protocol::request::Request::parse", "<ashlar_s3::protocol::request::Request>::parse"]
+# callgrind writes the profile in this function, which a request with an invalid query reaches without passing START.
+END = "ashlar_s3::protocol::response::refused"
 BODY = content("cost", 4096)
 ALLOCATOR = re.compile(r"(mi_(m|z|re)alloc(_aligned)?|malloc|calloc|realloc)")
 # Instructions and allocations per request.
@@ -27,7 +30,8 @@ class CountedServer(Server):
     def start(self, directory):
         self.directory = directory
         options = ["--tool=callgrind", "--instr-atstart=no", "--compress-strings=no", "--fair-sched=yes", "--quiet"]
-        options += [*(f"--dump-before={name}" for name in BOUNDARY), f"--callgrind-out-file={directory}/profile"]
+        options += [*(f"--zero-before={name}" for name in START), f"--dump-before={END}"]
+        options += [f"--callgrind-out-file={directory}/profile"]
         command = ["valgrind", *options, ASHLAR, "server", directory / "disk"]
         ports = ["--listen", self.public, "--internal-listen", self.internal, "--admin-listen", self.admin]
         # The number of threads would otherwise depend on the machine.
@@ -72,18 +76,22 @@ def requests(s3):
 def measure(server):
     """Yields each operation with its instructions and allocations.
 
-    A profile covers all threads from one request to the next. Timers and background jobs only add to it, and more so on a
-    busy machine, so the result is the lowest decile.
+    A profile covers all threads from one request to the next. Timers and background jobs only add to it, so the result is
+    the lowest decile. Writing a profile stops the server until its timers are due, so they run during a request that is
+    not counted.
     """
     server.s3.create_bucket(Bucket="cost")
     run("vgdb", f"--pid={server.process.pid}", "instrumentation", "on")
+    connection = HTTPConnection(server.public, timeout=TIMEOUT_SECONDS)
     for name, send in requests(server.s3).items():
-        send(0)
         earlier = server.profiles()
-        for number in range(1, COUNT + 1):
-            send(number)
+        for number in range(COUNT):
+            send(2 * number)
+            send(2 * number + 1)
+            connection.request("GET", "/?%ff")
+            connection.getresponse().read()
         profiles = [parse(path.read_text()) for path in server.profiles() - earlier]
-        assert len(profiles) == COUNT, f"{len(profiles)} profiles: {BOUNDARY[0]} must run once per request, and not be inlined"
+        assert len(profiles) == COUNT, f"{len(profiles)} profiles: {END} must run once per invalid request, and not be inlined"
         yield name, [sorted(counts)[COUNT // 10] for counts in zip(*profiles, strict=True)]
 
 
@@ -97,7 +105,8 @@ def main():
         server = CountedServer(directory / "log")
         try:
             for name, counts in measure(server.start(directory)):
-                is_within = all(count <= limit for count, limit in zip(counts, LIMITS[name], strict=True))
+                # A much lower count means that the profile misses the request, or that the limit is out of date.
+                is_within = all(limit // 2 <= count <= limit for count, limit in zip(counts, LIMITS[name], strict=True))
                 failed += not is_within
                 verdict = "PASS" if is_within else "FAIL"
                 print(f"{verdict} {name}: {counts[0]} instructions and {counts[1]} allocations; the limits are {LIMITS[name]}")
