@@ -24,7 +24,7 @@ async fn raise(client: &Client, to: ApplyVersions) {
 
 /// Apply version 15 changes the fingerprints of objects, including those that the restore has already compared.
 #[tokio::test(start_paused = true)]
-async fn new_fingerprints_are_not_conflicts() {
+async fn only_changes_by_clients_are_conflicts() {
     let proxy = Arc::<Proxy>::default();
     // The cluster raises its versions only if every node reports its own.
     proxy.refused.lock().extend((0..3).map(|node| (node, "Metadata/Versions", Code::Unavailable)));
@@ -55,9 +55,15 @@ async fn new_fingerprints_are_not_conflicts() {
     cluster.operator.clock.timeout(Duration::from_secs(100), first_deletion).await.unwrap();
     raise(client, UNDO_VERSIONS).await;
     assert!(exists("7").await, "the versions were raised too late");
+    // The storage class is only in the part of the fingerprint that the new version changes.
+    let change = AttributeChange::Put(Attribute::StorageClass("STANDARD_IA".to_owned()));
+    let (at, bucket_epoch) = (key(7), Epoch(1));
+    let op = ChangeAttribute { at: at.clone(), bucket_epoch, version: None, guard: None, change };
+    client.execute(None, &at, RangeOp::ChangeAttribute(Box::new(op))).await.unwrap();
 
     let stored = async || client.history(&bucket).await.unwrap().restore.unwrap();
     until("the restore ends", async || !stored().await.is_running()).await;
     let done = stored().await.progress;
-    assert_eq!((done.state, done.deleted, done.conflicts), (RestoreState::Finished, KEYS, 0));
+    assert_eq!((done.state, done.deleted, done.conflicts), (RestoreState::Finished, KEYS - 1, 1));
+    assert!(exists("7").await, "the restore overwrote a client's change");
 }
