@@ -8,6 +8,7 @@ mod aimed;
 mod client;
 mod content;
 mod invariants;
+mod log;
 mod losses;
 mod machines;
 #[cfg(test)]
@@ -36,8 +37,6 @@ use selection::Selection;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use tokio::runtime::{Builder, RngSeed, Runtime};
-use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::time::FormatTime;
 
 /// The system allocator would take a seventh of a run's time. No result depends on addresses.
 #[global_allocator]
@@ -96,9 +95,7 @@ fn main() -> Result<ExitCode> {
     if let Some(id) = &args.bug {
         switch_on(id)?;
     }
-    if let Some(level) = &args.log {
-        print_log(level);
-    }
+    log::install(args.log.as_deref());
     if let Some(Command::Scale(sizes)) = &args.command {
         return Ok(if scale::run(sizes)? { ExitCode::SUCCESS } else { ExitCode::from(FOUND) });
     }
@@ -171,22 +168,6 @@ fn switch_on(id: &str) -> Result<()> {
 #[cfg(not(feature = "seeded-bugs"))]
 fn switch_on(id: &str) -> Result<()> {
     anyhow::bail!("{id}: this build has no seeded bugs; `cargo xtask bugs` makes one that has")
-}
-
-/// Prints the nodes' logs.
-fn print_log(level: &str) {
-    tracing_subscriber::fmt().with_env_filter(level).with_timer(VirtualTime).init();
-}
-
-struct VirtualTime;
-
-impl FormatTime for VirtualTime {
-    fn format_time(&self, line: &mut Writer<'_>) -> std::fmt::Result {
-        thread_local! {
-            static BEGIN: tokio::time::Instant = tokio::time::Instant::now();
-        }
-        write!(line, "{:>9.3} s", BEGIN.with(|begin| begin.elapsed().as_secs_f64()))
-    }
 }
 
 fn print_outcome(outcome: &Outcome) {

@@ -1,11 +1,13 @@
 //! D3 (`docs/internals/invariants.md`): unreferenced data is deleted within a bounded time.
 //!
 //! This is checked only in runs without crashes or partitions. There no orphan has to wait for the
-//! end of a session, so every written extent must be referenced or collected.
+//! end of a session, so every written extent must be referenced or collected. The exception is a
+//! write whose result was lost in a merge: its extents may be referenced, so its client must keep them.
 
 use crate::aimed::is_calm;
 use crate::invariants::d4::audited;
-use crate::options::Options;
+use crate::log;
+use crate::options::{Fault, Options};
 use crate::record::Recorder;
 use crate::world::World;
 use std::time::Duration;
@@ -23,7 +25,9 @@ pub(crate) async fn check(world: &World, recorder: &Recorder, options: &Options)
     let (began, mut left) = (Instant::now(), "no audit has a result".to_owned());
     while began.elapsed() < GONE_WITHIN {
         if let Some(report) = audited(world, 0).await {
-            let unnamed = report.unnamed + report.orphans;
+            let may_wait =
+                options.faults.contains(&Fault::Merge) && log::extents_were_left_to_audit();
+            let unnamed = report.orphans + if may_wait { 0 } else { report.unnamed };
             if unnamed + report.garbage + report.strays == 0 {
                 return recorder.note(&format!("nothing is left after {:?}", began.elapsed()));
             }
