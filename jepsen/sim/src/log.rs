@@ -2,8 +2,8 @@
 
 use ashlar_types::Refusal;
 use std::fmt::Debug;
-use std::sync::atomic::{AtomicBool, Ordering};
-use tracing::field::Field;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::Targets;
@@ -12,7 +12,7 @@ use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
-static LEFT_TO_AUDIT: AtomicBool = AtomicBool::new(false);
+static LEFT_TO_AUDIT: AtomicU64 = AtomicU64::new(0);
 
 /// Prints the log if `level` is set.
 pub(crate) fn install(level: Option<&str>) {
@@ -23,8 +23,8 @@ pub(crate) fn install(level: Option<&str>) {
     tracing_subscriber::registry().with(ForgottenWrites.with_filter(commands)).with(printer).init();
 }
 
-/// Whether a client could not discard a write's extents, because no range knew the result of the write any more.
-pub(crate) fn extents_were_left_to_audit() -> bool {
+/// How many extents clients could not discard, because no range knew the result of their write any more.
+pub(crate) fn extents_left_to_audit() -> u64 {
     LEFT_TO_AUDIT.load(Ordering::Relaxed)
 }
 
@@ -32,11 +32,31 @@ struct ForgottenWrites;
 
 impl<S: Subscriber> Layer<S> for ForgottenWrites {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        event.record(&mut |field: &Field, value: &dyn Debug| {
-            if field.name() == "failure" && format!("{value:?}") == Refusal::Forgotten.to_string() {
-                LEFT_TO_AUDIT.store(true, Ordering::Relaxed);
-            }
-        });
+        let mut write = FailedWrite::default();
+        event.record(&mut write);
+        if write.is_forgotten {
+            LEFT_TO_AUDIT.fetch_add(write.extents, Ordering::Relaxed);
+        }
+    }
+}
+
+#[derive(Default)]
+struct FailedWrite {
+    extents: u64,
+    is_forgotten: bool,
+}
+
+impl Visit for FailedWrite {
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        if field.name() == "extents" {
+            self.extents = value;
+        }
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        if field.name() == "failure" {
+            self.is_forgotten = format!("{value:?}") == Refusal::Forgotten.to_string();
+        }
     }
 }
 

@@ -108,8 +108,9 @@ impl Claim {
         let abandoning = async move {
             metrics::counter!("ashlar_client_abandoned_total").increment(1);
             let (session, seq) = (self.seq.session.id, self.seq.seq);
+            let extents = self.content.extents.len();
             if let Err(failure) = self.send_abandon().await {
-                tracing::warn!(%session, seq, %failure, "cannot discard unused extents; the audit will remove them");
+                tracing::warn!(%session, seq, extents, %failure, "cannot discard unused extents; the audit will remove them");
             }
         };
         let _abandoning = tasks.spawn(TaskKind::Background("abandon"), Box::pin(abandoning));

@@ -25,10 +25,14 @@ pub(crate) async fn check(world: &World, recorder: &Recorder, options: &Options)
     let (began, mut left) = (Instant::now(), "no audit has a result".to_owned());
     while began.elapsed() < GONE_WITHIN {
         if let Some(report) = audited(world, 0).await {
-            let may_wait =
-                options.faults.contains(&Fault::Merge) && log::extents_were_left_to_audit();
-            let unnamed = report.orphans + if may_wait { 0 } else { report.unnamed };
+            let has_merges = options.faults.contains(&Fault::Merge);
+            let kept =
+                if has_merges { log::extents_left_to_audit().min(report.unnamed) } else { 0 };
+            let unnamed = report.orphans + report.unnamed - kept;
             if unnamed + report.garbage + report.strays == 0 {
+                if kept > 0 {
+                    recorder.note(&format!("{kept} extents wait for the end of their session"));
+                }
                 return recorder.note(&format!("nothing is left after {:?}", began.elapsed()));
             }
             left = format!(
