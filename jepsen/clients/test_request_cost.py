@@ -10,6 +10,7 @@ import sys
 import tempfile
 from http.client import HTTPConnection
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from launcher import ASHLAR, SINGLE_ENV, TIMEOUT_SECONDS, Server, run
 from suite import content, equal
@@ -73,6 +74,14 @@ def requests(s3):
     }
 
 
+def end_profile(connection, request):
+    """Repeats the head of a request with an invalid query. This also counts the work that precedes START."""
+    url = urlsplit(request.url)
+    headers = {name: value for name, value in request.headers.items() if name not in ("Content-Length", "Expect")}
+    connection.request(request.method, f"{url.path}?{url.query}&%ff", headers=headers)
+    connection.getresponse().read()
+
+
 def measure(server):
     """Yields each operation with its instructions and allocations.
 
@@ -83,13 +92,14 @@ def measure(server):
     server.s3.create_bucket(Bucket="cost")
     run("vgdb", f"--pid={server.process.pid}", "instrumentation", "on")
     connection = HTTPConnection(server.public, timeout=TIMEOUT_SECONDS)
+    sent = []
+    server.s3.meta.events.register("before-send.s3", lambda request, **_: sent.append(request))
     for name, send in requests(server.s3).items():
         earlier = server.profiles()
         for number in range(COUNT):
             send(2 * number)
             send(2 * number + 1)
-            connection.request("GET", "/?%ff")
-            connection.getresponse().read()
+            end_profile(connection, sent[-1])
         profiles = [parse(path.read_text()) for path in server.profiles() - earlier]
         assert len(profiles) == COUNT, f"{len(profiles)} profiles: {END} must run once per invalid request, and not be inlined"
         yield name, [sorted(counts)[COUNT // 10] for counts in zip(*profiles, strict=True)]
