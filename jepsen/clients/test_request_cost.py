@@ -1,6 +1,6 @@
 """Counts the instructions and allocations of small requests with callgrind. Run: test_request_cost.py BINARY [DIRECTORY]
 
-The limits are for the development build with Rust 1.95 on x86-64. DIRECTORY keeps the profiles, for `callgrind_annotate`.
+The limits are for the development build with Rust 1.100 on x86-64. DIRECTORY keeps the profiles, for `callgrind_annotate`.
 """
 
 import re

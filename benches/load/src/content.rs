@@ -106,12 +106,11 @@ impl Content {
             first.copy_from_slice(&self.word(offset / WORD_BYTES)[skew..skew + head]);
         }
         let mut index = offset.div_ceil(WORD_BYTES);
-        let mut words = rest.chunks_exact_mut(8);
-        for word in &mut words {
-            word.copy_from_slice(&self.word(index));
+        let (words, tail) = rest.as_chunks_mut();
+        for word in words {
+            *word = self.word(index);
             index += 1;
         }
-        let tail = words.into_remainder();
         let last = self.word(index);
         tail.copy_from_slice(&last[..tail.len()]);
     }

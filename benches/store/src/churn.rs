@@ -7,7 +7,7 @@ use ashlar_host::Host;
 use ashlar_store::{Store, StoreConfig};
 use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde_json::{Map, Value, json};
 use std::path::Path;
 use std::sync::Arc;

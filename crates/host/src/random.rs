@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use rand_chacha::ChaCha12Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::{Rng, SeedableRng};
 
 /// A source of random bytes.
 pub trait Random: Send + Sync {

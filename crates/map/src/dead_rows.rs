@@ -151,7 +151,7 @@ impl DeadRows {
     pub(crate) fn claim_attempt(&self) -> bool {
         let count = self.count.load(Ordering::Relaxed);
         let claim = |last: u64| (count > last + last / 8).then_some(count);
-        self.attempted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok()
+        self.attempted.try_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok()
     }
 
     /// Postpones a failed compaction until it is due again.

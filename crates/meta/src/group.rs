@@ -125,7 +125,7 @@ impl QueueShare {
     /// large command is admitted as readily as a small one.
     fn take(waiting_bytes: &Arc<AtomicUsize>, bytes: usize) -> Option<Self> {
         let add = |waiting: usize| (waiting < QUEUE_BYTES_MAX).then_some(waiting + bytes);
-        waiting_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        waiting_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(Self { bytes, waiting_bytes: waiting_bytes.clone() })
     }
 }

@@ -159,7 +159,7 @@ impl Fingerprint {
 }
 
 fn hash(value: &impl Serialize) -> u64 {
-    let bytes = postcard::to_allocvec(value).expect("serialising into memory cannot fail");
+    let bytes = postcard::to_vec(value).expect("serialising into memory cannot fail");
     xxhash_rust::xxh3::xxh3_64(&bytes)
 }
 

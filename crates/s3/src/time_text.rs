@@ -13,7 +13,7 @@ use fields::{Fields, Zone};
 use jiff::civil::{DateTime, Time};
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::{Disambiguation, Offset, TimeZone};
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 const TEXT_BYTES_MAX: usize = 256;
 const QUOTES: &str = "\"'`“”„‘’«»";
@@ -22,13 +22,13 @@ const INVISIBLE: [char; 4] = ['\u{200b}', '\u{200e}', '\u{200f}', '\u{feff}'];
 const BRACKETS: [(char, char); 3] = [('[', ']'), ('(', ')'), ('<', '>')];
 
 /// Reads a time. `now` gives the user's day and zone. Without it, a time of day needs an offset, and a date is in UTC.
-pub fn parse(text: &str, now: Option<&Zoned>) -> Result<Timestamp, TimeError> {
+pub fn parse(text: &str, now: Option<&ZonedDateTime>) -> Result<Timestamp, TimeError> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(TimeError::Unrecognized);
     }
     let text = clean(text);
     match text.to_ascii_lowercase().as_str() {
-        "now" => now.map(Zoned::timestamp).ok_or(TimeError::Unrecognized),
+        "now" => now.map(ZonedDateTime::timestamp).ok_or(TimeError::Unrecognized),
         day @ ("today" | "yesterday") => resolve(&Fields::read(day)?, now),
         epoch if epoch.starts_with('@') => from_epoch(&epoch[1..]).ok_or(TimeError::Unrecognized),
         name if is_name(name) => Err(TimeError::Unrecognized),
@@ -71,19 +71,19 @@ fn without_brackets(text: &str) -> Option<&str> {
 }
 
 /// `2030-01-31T14:00[Europe/Paris]`. A server reads no zone database, so it needs an offset too.
-fn with_zone_name(text: &str, now: Option<&Zoned>) -> Result<Timestamp, TimeError> {
+fn with_zone_name(text: &str, now: Option<&ZonedDateTime>) -> Result<Timestamp, TimeError> {
     let parser = DateTimeParser::new().disambiguation(Disambiguation::Reject);
     let time = match now {
-        Some(_) => parser.parse_zoned(text).map(|time| time.timestamp()),
+        Some(_) => parser.parse_zoned_datetime(text).map(|time| time.timestamp()),
         None => parser.parse_timestamp(text),
     };
     time.map_err(|_| TimeError::Unrecognized)
 }
 
-fn resolve(fields: &Fields, now: Option<&Zoned>) -> Result<Timestamp, TimeError> {
-    let date = fields.date(now.map(Zoned::date))?;
+fn resolve(fields: &Fields, now: Option<&ZonedDateTime>) -> Result<Timestamp, TimeError> {
+    let date = fields.date(now.map(ZonedDateTime::date))?;
     let civil = date.to_datetime(fields.time.unwrap_or(Time::MIN));
-    let time = match (&fields.zone, now.map(Zoned::time_zone)) {
+    let time = match (&fields.zone, now.map(ZonedDateTime::time_zone)) {
         (Some(Zone::Offset(offset)), _) => offset.to_timestamp(civil),
         (Some(Zone::Abbreviation(name)), local) => {
             let time = local.and_then(|zone| with_abbreviation(civil, zone, name));

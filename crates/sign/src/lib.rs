@@ -3,7 +3,7 @@
 //! Source: "Authenticating Requests (AWS Signature Version 4)" in the Amazon S3 API reference; the test below is
 //! its published example.
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit as _, Mac};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;

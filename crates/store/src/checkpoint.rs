@@ -191,17 +191,17 @@ pub(crate) fn decode(bytes: &[u8], disk: DiskId) -> Option<Checkpoint> {
     let manifest = if has_manifest { Some(Manifest::decode(bytes.get(all..body)?)?) } else { None };
     let (segments, rest) = bytes[HEAD_BYTES..all].split_at(segments);
     let (rows, dead) = rest.split_at(rows);
-    let covered = segments.chunks_exact(SEGMENT_BYTES).map(|bytes| {
+    let covered = segments.as_chunks::<SEGMENT_BYTES>().0.iter().map(|bytes| {
         (get_u64(bytes, 0), Covered { scan_from: get_u64(bytes, 8), end: get_u64(bytes, 16) })
     });
     let mut checkpoint = Checkpoint {
         sequence: get_u64(bytes, 32),
         segments: covered.collect(),
-        rows: rows.chunks_exact(ENTRY_BYTES).map(decode_row).collect(),
+        rows: rows.as_chunks::<ENTRY_BYTES>().0.iter().map(|row| decode_row(row)).collect(),
         manifest,
         ..Checkpoint::default()
     };
-    for bytes in dead.chunks_exact(DEAD_BYTES) {
+    for bytes in dead.as_chunks::<DEAD_BYTES>().0 {
         let key = ShardKey { extent: ExtentId::from_bytes(get(bytes, 0)), slot: Slot(bytes[16]) };
         let (generation, place, span) =
             (get_u64(bytes, 24), get_u64(bytes, 32), get_u64(bytes, 40));

@@ -64,7 +64,8 @@ pub enum DecodeError {
 pub fn encode<T: Versioned>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(INITIAL_BYTES);
     bytes.push(value.version());
-    postcard::to_extend(value, bytes).expect("serialising into memory fails for no type of ours")
+    postcard::to_extend(value, &mut bytes).expect("all of our types can be serialised");
+    bytes
 }
 
 /// The value in `bytes`, whichever known version wrote it. Trailing bytes are an error: they would be lost silently.

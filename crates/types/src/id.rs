@@ -19,35 +19,43 @@ macro_rules! id {
 
 id!(
     /// A node of the cluster. Never used twice (R10).
-    NodeId(u64), "node"
+    NodeId(u64),
+    "node"
 );
 id!(
     /// A range of the catalog; 0 is the root range.
-    RangeId(u64), "range"
+    RangeId(u64),
+    "range"
 );
 id!(
     /// An epoch: of the cluster map, a range, a placement group, a bucket's configuration. Only grows (R12).
-    Epoch(u64), "epoch"
+    Epoch(u64),
+    "epoch"
 );
 id!(
     /// A gateway session: the root log index that opened it.
-    SessionId(u64), "session"
+    SessionId(u64),
+    "session"
 );
 id!(
     /// A bucket: random, never used twice.
-    BucketId(u64), "bucket"
+    BucketId(u64),
+    "bucket"
 );
 id!(
     /// Orders the operations of a range, and so the versions of a key (C9).
-    Generation(u64), "generation"
+    Generation(u64),
+    "generation"
 );
 id!(
     /// A placement group.
-    PgId(u32), "pg"
+    PgId(u32),
+    "pg"
 );
 id!(
     /// A column of an extent: 0 .. k+m.
-    Slot(u8), "slot"
+    Slot(u8),
+    "slot"
 );
 
 macro_rules! wide_id {

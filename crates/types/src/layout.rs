@@ -145,7 +145,7 @@ mod tests {
         let all =
             [plain.clone(), plain.clone().into_incompressible(), plain.into_compressed(1000, 8)];
         let found = all.map(|extent| {
-            let stored = postcard::to_allocvec(&extent.layout()).unwrap();
+            let stored = postcard::to_vec(&extent.layout()).unwrap();
             assert_eq!(postcard::from_bytes(&stored), Ok(extent.layout()));
             assert_eq!((extent.stored_length(), extent.stored_cell_bytes()), (300, CELL_BYTES_MAX));
             (extent.cell_bytes, extent.saved_bytes(), stored)

@@ -163,7 +163,7 @@ mod tests {
     fn l1_numbers_that_have_no_code_are_not_decoded_as_a_profile() {
         let read = |data: u8, parity: u8| postcard::from_bytes::<Profile>(&[data, parity]);
         assert_eq!(read(4, 2), Ok(Profile::RS_4_2));
-        assert_eq!(postcard::to_allocvec(&Profile::RS_4_2), Ok(vec![4, 2]));
+        assert_eq!(postcard::to_vec(&Profile::RS_4_2), Ok(vec![4, 2]));
         for (data, parity) in [(0, 0), (0, 2), (30, 3), (200, 100)] {
             assert!(read(data, parity).is_err(), "{data}+{parity}");
         }

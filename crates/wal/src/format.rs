@@ -80,8 +80,8 @@ impl BatchHeader {
         bytes[6..8].copy_from_slice(&FORMAT.to_le_bytes());
         let Position { generation, offset } = self.synced;
         let words = [self.log_id, self.generation, self.lsn, generation, offset, self.oldest];
-        for (word, place) in words.iter().zip(bytes[8..56].chunks_exact_mut(8)) {
-            place.copy_from_slice(&word.to_le_bytes());
+        for (word, place) in words.iter().zip(bytes[8..56].as_chunks_mut().0) {
+            *place = word.to_le_bytes();
         }
         bytes[56..60].copy_from_slice(&self.body_bytes.to_le_bytes());
         bytes[60..64].copy_from_slice(&self.records.to_le_bytes());
@@ -209,8 +209,8 @@ impl RecordHeader {
         bytes[4..8].copy_from_slice(&length.to_le_bytes());
         bytes[8] = self.kind as u8;
         let words = [self.group.0, self.lsn, self.index, self.term];
-        for (word, place) in words.iter().zip(bytes[16..].chunks_exact_mut(8)) {
-            place.copy_from_slice(&word.to_le_bytes());
+        for (word, place) in words.iter().zip(bytes[16..].as_chunks_mut().0) {
+            *place = word.to_le_bytes();
         }
         let checksum = crc32c::crc32c_append(crc32c::crc32c_append(seed, &bytes[4..]), payload);
         bytes[..4].copy_from_slice(&checksum.to_le_bytes());

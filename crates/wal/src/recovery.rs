@@ -741,7 +741,7 @@ fn scan<T>(
     while at + ALIGNMENT <= stop {
         let length = (stop - at).min(SCAN_BYTES) / ALIGNMENT * ALIGNMENT;
         let bytes = read(file, at, length)?;
-        for sector in bytes.chunks_exact(512) {
+        for sector in bytes.as_chunks::<512>().0 {
             if let Some(found) = judge(sector, at)? {
                 return Ok(Some(found));
             }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Must support the rustdoc JSON format of the toolchain.
-const TOOL_VERSION: &str = "0.51.0";
+const TOOL_VERSION: &str = "0.52.0";
 /// The tool's exit code for a completed comparison that found breaking changes.
 const EXIT_BREAKING: i32 = 100;
 const PERMITTED: &str = "jepsen/consumer/permitted-changes.txt";

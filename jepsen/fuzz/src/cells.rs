@@ -21,7 +21,7 @@ pub(crate) fn run(input: &[u8]) {
     });
     assert!(rebuilt[0] == rebuilt[1], "both engines compute the same cells");
     let [mut cells, _] = rebuilt;
-    for step in damage.chunks_exact(STEP) {
+    for &step in damage.as_chunks().0 {
         strike(&mut cells, step);
     }
     let made = codecs.each_ref().map(|codec| complete(codec, &cells, present));
@@ -29,8 +29,8 @@ pub(crate) fn run(input: &[u8]) {
 }
 
 /// Turns bits of a cell, or cuts it.
-fn strike(cells: &mut [Vec<u8>], step: &[u8]) {
-    let &[which, place, value] = step else { return };
+fn strike(cells: &mut [Vec<u8>], step: [u8; STEP]) {
+    let [which, place, value] = step;
     let count = cells.len();
     let cell = &mut cells[usize::from(which) % count];
     match cell.get_mut(usize::from(place)) {

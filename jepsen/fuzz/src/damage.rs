@@ -12,13 +12,13 @@ pub(crate) fn strike(disk: &SimDisk, directories: &[&str], input: &[u8]) {
     let list = |dir: &&str| disk.list(Path::new(dir)).unwrap_or_default();
     let is_file = |path: &PathBuf| disk.list(path).is_err();
     let files: Vec<PathBuf> = directories.iter().flat_map(list).filter(is_file).collect();
-    for step in input.chunks_exact(STEP).take(64) {
+    for &step in input.as_chunks().0.iter().take(64) {
         strike_once(disk, &files, step);
     }
 }
 
-fn strike_once(disk: &SimDisk, files: &[PathBuf], step: &[u8]) {
-    let &[which, how, a, b, c, value] = step else { return };
+fn strike_once(disk: &SimDisk, files: &[PathBuf], step: [u8; STEP]) {
+    let [which, how, a, b, c, value] = step;
     let Some(path) = files.get(usize::from(which) % files.len().max(1)) else { return };
     let file = disk.open(path, OpenMode::ReadWrite).expect("the file is there");
     let length = file.len().expect("it has a length");

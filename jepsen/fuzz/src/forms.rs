@@ -6,7 +6,7 @@ use crate::requests::is_fault;
 use crate::requests::support::{ACCESS, Form, SECRET, call, with_bucket};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha1::Sha1;
 
 const POLICY: &str = r#"{"expiration": "2200-01-01T00:00:00Z", "conditions": [{"bucket": "bkt"},

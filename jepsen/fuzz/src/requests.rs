@@ -67,7 +67,7 @@ async fn send_forged(client: &Client, call: &Call) {
     let mut request = sign(call);
     let mut claims = request.headers()[AUTHORIZATION].as_bytes().to_vec();
     let signature = claims[claims.len() - SIGNATURE_LENGTH..].to_vec();
-    for step in call.body.chunks_exact(2) {
+    for step in call.body.as_chunks::<2>().0 {
         let at = claims.len() - 1 - usize::from(step[0]) * claims.len() / 256;
         claims[at] ^= step[1];
     }

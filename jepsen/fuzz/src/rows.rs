@@ -20,7 +20,7 @@ const RESTORATION: Restoration = Restoration { holder: NodeId(1), root_index: 10
 pub(crate) fn run(input: &[u8]) {
     let whole = all();
     let mut rows = whole.clone();
-    for step in input.chunks_exact(STEP).take(32) {
+    for &step in input.as_chunks().0.iter().take(32) {
         strike(&mut rows, step);
     }
     let map = map_of(&rows);
@@ -34,8 +34,8 @@ pub(crate) fn run(input: &[u8]) {
     apply(view);
 }
 
-fn strike(rows: &mut Rows, step: &[u8]) {
-    let &[low, high, how, place, value] = step else { return };
+fn strike(rows: &mut Rows, step: [u8; STEP]) {
+    let [low, high, how, place, value] = step;
     let which = |number: usize| number % rows.len().max(1);
     let row = |number: usize| rows.iter().nth(which(number));
     let Some((key, bytes)) = row(usize::from(u16::from_le_bytes([low, high]))) else { return };

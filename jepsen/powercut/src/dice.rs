@@ -1,7 +1,7 @@
 //! A small generator: the same rolls for the same seed, in the harness and in its victims.
 
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 
 /// Rolls numbers.
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use ashlar_host::Host;
 use ashlar_s3::history::timestamp;
 use ashlar_s3::time_text::{self, TimeError};
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use std::time::Duration;
 
 const EXAMPLES: &str =
@@ -77,8 +77,8 @@ pub(super) fn parse_expiry(text: &str, now_ms: u64) -> Result<Timestamp, TimeErr
     })
 }
 
-fn local_now(now_ms: u64) -> Zoned {
-    timestamp(now_ms).to_zoned(TimeZone::system())
+fn local_now(now_ms: u64) -> ZonedDateTime {
+    timestamp(now_ms).to_zoned_datetime(TimeZone::system())
 }
 
 #[allow(clippy::print_stderr, reason = "standard output may be JSON")]
@@ -88,7 +88,7 @@ fn announce(text: &str, time: Timestamp) -> Timestamp {
 }
 
 /// A duration counts backwards. A time without an offset is in the zone of `now`.
-fn parse_time(text: &str, now: &Zoned) -> Result<Timestamp, TimeError> {
+fn parse_time(text: &str, now: &ZonedDateTime) -> Result<Timestamp, TimeError> {
     let lower = text.to_ascii_lowercase();
     let duration = lower.strip_suffix("ago").unwrap_or(&lower).trim();
     // In the original text, `M` means months and `m` minutes.
@@ -114,7 +114,7 @@ pub(super) fn show(time_ms: u64) -> String {
 }
 
 fn local(time: Timestamp) -> String {
-    time.to_zoned(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
+    time.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
 }
 
 /// A duration in days and smaller units.
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn times_are_read_in_the_local_zone_unless_they_have_an_offset() {
         let zone = TimeZone::fixed(jiff::tz::offset(2));
-        let now = "2030-01-31T12:00:00Z".parse::<Timestamp>().unwrap().to_zoned(zone);
+        let now = "2030-01-31T12:00:00Z".parse::<Timestamp>().unwrap().to_zoned_datetime(zone);
         for (text, expected) in [
             ("2h ago", "2030-01-31T10:00:00Z"),
             ("1 day 30 minutes Ago", "2030-01-30T11:30:00Z"),

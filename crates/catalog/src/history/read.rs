@@ -261,7 +261,7 @@ fn is_in(side: Side, entry: &Entry) -> bool {
 }
 
 fn to_bytes(value: &impl serde::Serialize) -> Vec<u8> {
-    postcard::to_extend(value, Vec::new()).expect("writing to a vector cannot fail")
+    postcard::to_vec(value).expect("writing to a vector cannot fail")
 }
 
 /// An estimate of the rows and extents that freeing the object's content touches.

@@ -126,8 +126,8 @@ impl HiddenRow {
     /// The format byte, the removal, from format 2 the role, and then the version as `v` stores it.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let head = match &self.role {
-            Role::Unrecorded => postcard::to_extend(&self.removal, vec![1]),
-            role => postcard::to_extend(&(self.removal, role), vec![2]),
+            Role::Unrecorded => postcard::to_vec(&(1_u8, self.removal)),
+            role => postcard::to_vec(&(2_u8, self.removal, role)),
         };
         [head.expect("writing to a vector cannot fail"), self.row.as_older().encode()].concat()
     }

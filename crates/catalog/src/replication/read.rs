@@ -153,7 +153,7 @@ impl Reader<'_, '_> {
                 _ => link.sends_markers(&at.key),
             };
             let state = if is_selected { state } else { ItemState::Unselected };
-            bytes += postcard::experimental::serialized_size(&(&at.key, &state)).unwrap_or(0);
+            bytes += postcard::serialized_size(&(&at.key, &state)).unwrap_or(0);
             entries.push(QueueEntry {
                 key: at.key,
                 item: row.item,

@@ -327,7 +327,7 @@ fn bytes_of_locks() {
         Attribute::LegalHold(true),
         Attribute::DefaultRetention(ONE_DAY),
     ];
-    let list = postcard::to_extend(&Attributes::from_iter(all), Vec::new()).unwrap();
+    let list = postcard::to_vec(&Attributes::from_iter(all)).unwrap();
     assert_eq!(hex(&list), "03050009060107010100");
     let (null, check) = (VersionName::Null, check(9, true));
     for (op, bytes) in [

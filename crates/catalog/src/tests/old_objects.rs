@@ -41,7 +41,7 @@ fn digests(apply_version: u32) -> String {
         for index in 0..ENTRIES {
             let ops = log.next_ops();
             let applied = log.apply(ops);
-            writes.update(&postcard::to_allocvec(&applied.writes.0).unwrap());
+            writes.update(&postcard::to_vec(&applied.writes.0).unwrap());
             for outcome in applied.outcomes {
                 replies.update(&encode(&CommandReply { index, outcome }));
             }

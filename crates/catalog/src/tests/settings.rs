@@ -134,7 +134,7 @@ fn bytes_of_access_attributes() {
     let headers = [("a".to_owned(), "b".to_owned())].into();
     let initiator = access::Initiator { id: "i".into(), name: "n".into(), headers };
     let list = [Attribute::Acl(access::Acl::private("1")), Attribute::Initiator(initiator)];
-    let bytes = postcard::to_allocvec(&Attributes::from_iter(list)).unwrap();
+    let bytes = postcard::to_vec(&Attributes::from_iter(list)).unwrap();
     assert_eq!(hex(&bytes), "020101310100013104020169016e0101610162");
 }
 

@@ -22,14 +22,14 @@ fn the_bytes_are_stable() {
     let rules = vec![RoutingRule { prefix: Some("p".into()), error_status: None, redirect }];
     let website = Box::new(Website::Serve { index: "i".into(), error: None, rules });
     is_kept(&BucketSetting::Website(website), "0106010169000101017000000101680101017201ae02");
-    assert_eq!(hex(&postcard::to_extend(&class(), Vec::new()).unwrap()), "0304534e4f57");
+    assert_eq!(hex(&postcard::to_vec(&class()).unwrap()), "0304534e4f57");
 }
 
 #[test]
 fn new_checksum_algorithms_wait_for_the_upgrade() {
     use ChecksumAlgorithm::{Md5, Sha256, Sha512, XxHash3, XxHash64, XxHash128};
     for (code, algorithm) in (4_u8..).zip([Sha256, Sha512, Md5, XxHash64, XxHash3, XxHash128]) {
-        assert_eq!(postcard::to_extend(&algorithm, Vec::new()).unwrap(), [code]);
+        assert_eq!(postcard::to_vec(&algorithm).unwrap(), [code]);
         let checksums =
             vec![Checksum { algorithm, kind: ChecksumType::FullObject, value: "x".into() }];
         let op = RangeOp::Put(Box::new(Put { checksums, ..put("k", 1, inline("text")) }));

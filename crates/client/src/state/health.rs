@@ -72,13 +72,13 @@ impl Hedges {
     pub(crate) fn read(&self, percent: u32) {
         let is_full = |saved: u64| saved >= HEDGES_SAVED_MAX * 100;
         let more = |saved: u64| (!is_full(saved)).then(|| saved + u64::from(percent));
-        let _unless_full = self.saved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
+        let _unless_full = self.saved.try_update(Ordering::Relaxed, Ordering::Relaxed, more);
     }
 
     /// Takes one hedge from the budget. Returns `false` if none is left.
     pub(crate) fn allow(&self) -> bool {
         let one_less = |saved: u64| saved.checked_sub(100);
-        self.saved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok()
+        self.saved.try_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok()
     }
 }
 

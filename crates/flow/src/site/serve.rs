@@ -193,7 +193,7 @@ impl Sites {
 
 fn progress(own: &Pairing) -> Progress {
     // What a primary stores of these is a copy of the secondary's.
-    let state = Some(&own.state).filter(|_| !own.is_primary());
+    let state = (!own.is_primary()).then_some(&own.state);
     Progress {
         synced_ms: own.synced_ms(),
         failure: state.and_then(|state| state.failure.clone()).map(|(_, text)| text),

@@ -92,7 +92,7 @@ impl DiskSpace {
     /// Charges a write to the allowance, so that a burst cannot consume the reserve between two measurements.
     pub(crate) fn admit(&self, bytes: usize) -> bool {
         let charge = |left: u64| (left > 0).then(|| left.saturating_sub(bytes as u64));
-        self.allowance_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, charge).is_ok()
+        self.allowance_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, charge).is_ok()
     }
 
     /// Stops limiting writes, because free space cannot be measured.

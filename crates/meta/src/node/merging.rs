@@ -41,7 +41,7 @@ impl Inner {
         let state = self.group(range)?.state.clone();
         let own = state.descriptor();
         if own.interval.is_empty() {
-            return Some(DueMerge::TellEnd).filter(|_| !self.directory.has_ended(range));
+            return (!self.directory.has_ended(range)).then_some(DueMerge::TellEnd);
         }
         if state.has_unreported_merge() {
             return Some(DueMerge::TellJoin);

@@ -8,7 +8,7 @@
 use super::queue::Queues;
 use crate::raft::rt::{AsyncRuntime, OptionalSend, TokioInstant, TokioRuntime};
 use ashlar_host::{Life, Random, RealRandom};
-use openraft_rand::TryRng;
+use rand_core::TryRng;
 use std::convert::Infallible;
 use std::future::Future;
 use std::time::Duration;

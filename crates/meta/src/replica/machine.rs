@@ -851,7 +851,7 @@ impl State {
         let file = built.inspect_err(|_| self.snapshots.give_up())?;
         // An installation may have reset the counter in the meantime.
         let subtract = |now: u64| Some(now.saturating_sub(log_bytes));
-        let _before = self.log_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+        let _before = self.log_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
         self.new_content.subtract(content_bytes);
         tracing::info!(range = %self.range, rows = file.sums.rows, bytes = file.length, "snapshot written");
         Ok(file)

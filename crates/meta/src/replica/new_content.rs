@@ -28,6 +28,6 @@ impl NewContent {
 
     pub(super) fn subtract(&self, bytes: u64) {
         let subtract = |now: u64| Some(now.saturating_sub(bytes));
-        let _before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+        let _before = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
     }
 }

@@ -79,7 +79,8 @@ impl Handler<'_> {
     ) -> Option<bool> {
         let (key, object) = (Some(key), Some(object));
         let check = Check { action, key, version, object, ..self.authorizer.on_target() };
-        Some(self.authorizer.allows(&check)).filter(|_| !self.authorizer.budget.is_spent())
+        let is_allowed = self.authorizer.allows(&check);
+        (!self.authorizer.budget.is_spent()).then_some(is_allowed)
     }
 
     fn charge_requests(&self, count: u32) {

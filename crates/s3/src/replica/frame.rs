@@ -184,7 +184,7 @@ mod tests {
             Response::SiteVersions(Vec::new(), None),
             SiteFingerprint { acl: 8, class: 9 },
         );
-        assert_eq!(hex::encode(postcard::to_allocvec(&all).unwrap()), "0704000500060300000809");
+        assert_eq!(hex::encode(postcard::to_vec(&all).unwrap()), "0704000500060300000809");
     }
 
     #[tokio::test]

@@ -5,7 +5,7 @@ use crate::config::SecretKey;
 use crate::protocol::error::{Code, S3Error, S3Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha1::Sha1;
 use std::collections::BTreeMap;
 

@@ -16,7 +16,7 @@ use crate::protocol::request::{Query, Request};
 use crate::protocol::subresource;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use http::{HeaderMap, HeaderName};
 use sha1::Sha1;
 

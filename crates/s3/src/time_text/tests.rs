@@ -6,7 +6,7 @@ use jiff::tz::TimeZone;
 
 fn local(text: &str) -> Result<String, TimeError> {
     let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-    let now = "2026-12-31T20:00:00Z".parse::<Timestamp>().unwrap().to_zoned(zone);
+    let now = "2026-12-31T20:00:00Z".parse::<Timestamp>().unwrap().to_zoned_datetime(zone);
     parse(text, Some(&now)).map(|time| time.to_string())
 }
 

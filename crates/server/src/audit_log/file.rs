@@ -22,10 +22,10 @@ impl LogFile {
             self.rotate()?;
             file = self.open()?;
         }
-        let (end, mut last) = (file.len()?, [b'\n']);
+        let (end, mut last) = (file.len()?, *b"\n");
         file.read_at(&mut last, end.saturating_sub(1))?;
         // A power cut can leave an incomplete line.
-        let separator: &[u8] = if last == [b'\n'] { b"" } else { b"\n" };
+        let separator: &[u8] = if last == *b"\n" { b"" } else { b"\n" };
         if lines.is_empty() {
             return Ok(());
         }

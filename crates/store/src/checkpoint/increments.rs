@@ -240,17 +240,18 @@ fn decode(bytes: &[u8], disk: DiskId, chain: &Chain) -> Option<Increment> {
         return None;
     }
     let (segments, rows) = bytes[HEAD_BYTES..body].split_at(segments);
-    let segment = |bytes: &[u8]| {
+    let segment = |bytes: &[u8; SEGMENT_BYTES]| {
         let covered = Covered { scan_from: get_u64(bytes, 8), end: get_u64(bytes, 16) };
         let (class, most, length) =
             (Class::from_code(bytes[40])?, get_u64(bytes, 24), get_u64(bytes, 32));
         Some((get_u64(bytes, 0), Known { covered, class, bytes: most, length }))
     };
-    let row = |bytes: &[u8]| Some((Kind::from_code(bytes[KIND_AT])?, decode_row(bytes)));
+    let row =
+        |bytes: &[u8; ENTRY_BYTES]| Some((Kind::from_code(bytes[KIND_AT])?, decode_row(bytes)));
     Some(Increment {
         sequence: get_u64(bytes, 32),
-        segments: segments.chunks_exact(SEGMENT_BYTES).map(segment).collect::<Option<_>>()?,
-        rows: rows.chunks_exact(ENTRY_BYTES).map(row).collect::<Option<_>>()?,
+        segments: segments.as_chunks().0.iter().map(segment).collect::<Option<_>>()?,
+        rows: rows.as_chunks().0.iter().map(row).collect::<Option<_>>()?,
     })
 }
 

@@ -97,8 +97,8 @@ pub(crate) fn find(page: &Page, key: SortKey) -> Option<Item> {
 /// The position in its stripe of the data page whose range has `key`.
 pub(super) fn locate(directory: &Page, key: SortKey) -> usize {
     let first = |listing| SortKey::from_words([0, 8, 16, 24].map(|at| get_u64(listing, at)));
-    let listings = directory[1..].chunks_exact(LISTING_BYTES).take(directory[0].into());
-    FIRST_DATA + listings.skip(1).take_while(|listing| first(listing) <= key).count()
+    let listings = directory[1..].as_chunks::<LISTING_BYTES>().0.iter().take(directory[0].into());
+    FIRST_DATA + listings.skip(1).take_while(|listing| first(*listing) <= key).count()
 }
 
 /// As [`locate`], unless the page's filter excludes the shard.

@@ -402,7 +402,7 @@ mod tests {
     #[test]
     fn a_list_of_keys_keeps_its_stored_bytes() {
         let keys = Selection::Keys(vec!["a".into(), "bc".into()]);
-        assert_eq!(postcard::to_extend(&keys, Vec::new()).unwrap(), b"\x02\x02\x01a\x02bc");
+        assert_eq!(postcard::to_vec(&keys).unwrap(), b"\x02\x02\x01a\x02bc");
         assert_eq!(["a", "b", "bc"].map(|key| keys.contains(key.as_bytes())), [true, false, true]);
     }
 }

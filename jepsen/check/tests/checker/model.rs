@@ -4,7 +4,7 @@
 use crate::tale::{Tale, complete, create, delete, get, page, put, slice, swap};
 use ashlar_check::{Action, Kind, Version, Why};
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use std::collections::{BTreeMap, BTreeSet};
 
 const KEYS: [&str; 5] = ["a", "ab", "b", "c/1", "d"];

@@ -142,8 +142,7 @@ fn kept_events_and_descriptions_keep_their_bytes() {
     keep_all(&mut range, "t");
     // The event itself has a fixture among the tests of feeds.
     let event = &kept(&range, LEFT)[0].matched.event;
-    let (event, description) =
-        (hex(&postcard::to_extend(event, Vec::<u8>::new()).unwrap()), "01000101610162");
+    let (event, description) = (hex(&postcard::to_vec(event).unwrap()), "01000101610162");
     let (_, value) = range.rows.of(family::EVENT).next().unwrap();
     assert_eq!(hex(value), format!("0200{event}{description}"));
     let (key, value) = range.rows.of(family::KEPT).next().unwrap();

@@ -196,6 +196,6 @@ fn restores_pins_and_lifecycle_actions() {
     let mut history = History::default();
     history.since_ms = Some(1);
     history.begin_snapshot("s", Origin::Pinned { time_ms: 2 }, 8).unwrap();
-    assert_eq!(postcard::to_allocvec(&history.snapshots[0].point()).unwrap(), [2, 8, 2]);
+    assert_eq!(postcard::to_vec(&history.snapshots[0].point()).unwrap(), [2, 8, 2]);
     is_kept(&BucketSetting::History(Box::new(history)), "01110000000101080101017308080302000000");
 }

@@ -185,7 +185,7 @@ fn c16_an_acl_and_its_removal_reach_only_the_other_site() {
         assert_eq!(one.drain_to(&mut two), usize::from(is_sent));
         assert_eq!((two.send(late), stored(&two, AttributeKind::Acl)), (DONE, None));
     }
-    assert_eq!(postcard::to_allocvec(&Attribute::AclStamp(Generation(5))).unwrap(), [12, 5]);
+    assert_eq!(postcard::to_vec(&Attribute::AclStamp(Generation(5))).unwrap(), [12, 5]);
 }
 
 #[test]

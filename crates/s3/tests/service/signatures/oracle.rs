@@ -29,7 +29,8 @@ fn aws_signatures(wire: &Wire, target: &str, body: &str, service: &str) -> Vec<S
             settings.signature_location = SignatureLocation::QueryParams;
             settings.expires_in = Some(Duration::from_secs(60));
         }
-        let builder = v4::SigningParams::builder().identity(&identity).time(NOW.into());
+        let builder =
+            v4::SigningParams::builder().identity(&identity).time(NOW.try_into().unwrap());
         builder.region(REGION).name(service).settings(settings).build().unwrap()
     };
     let payload = match is_presigned {

@@ -5,7 +5,7 @@ use crate::support::{ACCESS, Call, Form, SECRET, call, encode};
 use ashlar_s3::SignatureRules;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 
 /// Signs a path-style call whose query has only signed parameters, in sorted order. URLs last a minute.
 pub(super) fn signed(call: &Call, presigned: bool) -> Wire {
