@@ -14,7 +14,13 @@ NO_NOTICE = {"0BSD", "CC0-1.0", "MIT-0", "Unlicense"}
 # Zig links its own runtime, LLVM's unwinder and the start-up code of glibc.
 ZIG_LICENCES = "LICENSE", "lib/libunwind/LICENSE.TXT", "lib/libc/glibc/LICENSES"
 # For crates that were published without their licence file, from their repositories.
-COPYRIGHT_HOLDERS = {"amqp_serde": "2022 gftea", "amqprs": "2022 gftea", "tonic-prost": "2025 gRPC authors"}
+COPYRIGHT_HOLDERS = {
+    "amqp_serde": "2022 gftea",
+    "amqprs": "2022 gftea",
+    "libmimalloc-sys": "2018-2026 Microsoft Research, Daan Leijen",
+    "mimalloc": "2018-2026 Microsoft Research, Daan Leijen",
+    "tonic-prost": "2025 gRPC authors",
+}
 RULE = "=" * 78
 
 

@@ -80,7 +80,7 @@ def the_sbom_and_the_notices_name_every_crate_that_left_a_path_in_the_binary(fil
     equal(found - listed, set())
     notices = run("tar", "-xOf", one(files, "*.tar.gz"), "--wildcards", "*/THIRD-PARTY-NOTICES.txt")
     equal(found - {"-".join(words) for words in re.findall(r"(?m)^(\S+) (\S+)\n    Licence: ", notices)}, set())
-    for bundled in "zstd/LICENSE", "aws-lc/LICENSE", "mimalloc/v3/LICENSE":
+    for bundled in "zstd/LICENSE", "aws-lc/LICENSE", "mimalloc/LICENSE":
         assert bundled in notices, bundled
     assert "<copyright holders>" not in notices
     assert "/THIRD-PARTY-NOTICES.txt" in run("dpkg-deb", "--contents", one(files, "*.deb"))

@@ -22,7 +22,7 @@ START = ["ashlar_s3::protocol::request::Request::parse", "<ashlar_s3::protocol::
 # callgrind writes the profile in this function, which a request with an invalid query reaches without passing START.
 END = "ashlar_s3::protocol::response::refused"
 BODY = content("cost", 4096)
-ALLOCATOR = re.compile(r"(mi_(m|z|re)alloc(_aligned)?|malloc|calloc|realloc)")
+ALLOCATOR = re.compile(r"(mi_w?(m|z|re)alloc(_aligned|_small)?|malloc|calloc|realloc)")
 # Instructions and allocations per request.
 LIMITS = {"PUT": (1_180_000, 540), "GET": (470_000, 245), "HEAD": (410_000, 215), "LIST": (2_750_000, 1180)}
 
