@@ -59,7 +59,7 @@ def build(architecture: Architecture, build_dir: Path) -> Binary:
         "CARGO_PROFILE_DIST_STRIP": "symbols",
         "CFLAGS": " ".join(f"'-ffile-prefix-map={old}={new}'" for old, new in prefixes.items()),
         "CC_SHELL_ESCAPED_FLAGS": "1",
-        # mimalloc includes the time of its compilation. A constant keeps the C libraries from being rebuilt for each commit.
+        # C code can include the time of its compilation. A constant also keeps it from being rebuilt for each commit.
         "SOURCE_DATE_EPOCH": "0",
     }
     target = f"{architecture.triple}.{dotted(GLIBC)}"

@@ -127,6 +127,15 @@ def fields_act_like_the_headers_of_put_object(cluster):
 
 
 @check
+def fields_may_have_text_outside_ascii(cluster):
+    s3, _, where = new_bucket(cluster, "form-utf8")
+    disposition = 'attachment; filename="é.txt"'
+    post(cluster, where, sign(s3, where, {"Content-Disposition": disposition}))
+    stored = s3.head_object(**where)["ContentDisposition"]
+    equal(stored.encode("latin-1").decode(), disposition)
+
+
+@check
 def a_public_write_acl_includes_tags_unless_a_policy_denies_them(cluster: Cluster) -> None:
     s3, where = cluster.client(), {"Bucket": "form-public", "Key": "k"}
     s3.create_bucket(Bucket=where["Bucket"], ObjectOwnership="ObjectWriter", ACL="public-read-write")

@@ -7,8 +7,9 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::prelude::*;
 
 /// `raft_inner` logs an error for each request in flight during a normal stop, and `management` for each membership
-/// change that is retried. Their callers receive the same errors.
-const DEFAULT_FILTER: &str = "warn,ashlar=info,openraft=error,openraft::raft::raft_inner=off,openraft::raft::api::management=off";
+/// change that is retried. Their callers receive the same errors. On machines with many cores, `lsm_tree::tree` warns
+/// about a cache that is too small for unpartitioned filters, but ours are partitioned or pinned.
+const DEFAULT_FILTER: &str = "warn,ashlar=info,openraft=error,openraft::raft::raft_inner=off,openraft::raft::api::management=off,lsm_tree::tree=error";
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum LogFormat {

@@ -20,7 +20,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     #[cfg(target_os = "linux")]
-    avoid_oversized_huge_pages();
+    configure_huge_pages();
     let cli = cli::parser::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     match execute(cli) {
         Ok(()) => ExitCode::SUCCESS,
@@ -32,14 +32,16 @@ fn main() -> ExitCode {
     }
 }
 
-/// With pages of 64 KiB, a transparent huge page has 512 MiB, and the kernel may back the allocator's arenas with them.
+/// mimalloc's `no_thp` disables transparent huge pages for the whole process, but the shard store's buffers need them.
+///
+/// They stay disabled with pages of 64 KiB, where one has 512 MiB and the kernel may back the allocator's arenas with them.
 #[cfg(target_os = "linux")]
 #[expect(clippy::disallowed_methods, reason = "a property of the kernel, not a file of ours")]
-fn avoid_oversized_huge_pages() {
+fn configure_huge_pages() {
     let size = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/hpage_pmd_size");
-    if size.is_ok_and(|text| text.trim().parse().is_ok_and(|bytes: u64| bytes > 2 << 20)) {
-        let _may_be_unsupported = rustix::thread::disable_transparent_huge_pages(true);
-    }
+    let is_oversized =
+        size.is_ok_and(|text| text.trim().parse().is_ok_and(|bytes: u64| bytes > 2 << 20));
+    let _may_be_unsupported = rustix::thread::disable_transparent_huge_pages(is_oversized);
 }
 
 fn execute(cli: Cli) -> Result<()> {

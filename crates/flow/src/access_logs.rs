@@ -5,7 +5,7 @@
 
 use ashlar_host::{Host, Monotonic};
 use ashlar_s3::access_log::AccessLog;
-use ashlar_s3::history::timestamp;
+use ashlar_s3::time_text::timestamp;
 use ashlar_s3::{Code, Delivery, S3Service};
 use ashlar_types::access_log::{KeyFormat, Logging};
 use ashlar_types::identity::account_of_owner;

@@ -86,7 +86,7 @@ impl Transforms {
         let id = format!("transform-{:032x}", self.targets.host().random.next_u128());
         // The signature must precede the body, which is not read yet.
         let head = webhook.signed_post(&id, format!("{}.{path}", request.name).as_bytes());
-        let content_type = HeaderValue::from_str(request.content_type)
+        let content_type = HeaderValue::from_bytes(request.content_type.as_bytes())
             .unwrap_or(HeaderValue::from_static("application/octet-stream"));
         let head = head
             .header(CONTENT_TYPE, content_type)
@@ -95,7 +95,7 @@ impl Transforms {
         let head = request
             .content_encoding
             .iter()
-            .fold(head, |head, it| head.header(CONTENT_ENCODING, *it));
+            .fold(head, |head, it| head.header(CONTENT_ENCODING, it.as_bytes()));
         let body = Body::stream(request.length, request.content.map_err(std::io::Error::other));
         Ok(webhook.outbound().send(head.body(body)?, Options::new(RESULT_BYTES_MAX)).await?)
     }

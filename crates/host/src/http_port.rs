@@ -250,7 +250,8 @@ where
     S::Future: 'static,
     B: Body<Data: Send, Error: Into<Cause>> + Send + 'static,
 {
-    let builder = builder(host, port, place);
+    let timer = HostTimer::new(Arc::clone(&host.clock), place.clone());
+    let builder = builder(host, port, timer.clone());
     // hyper runs no timer while it detects the HTTP version, or on an HTTP/2 connection without requests.
     let first_request = Shutdown::default();
     let requested = first_request.requested();
@@ -266,6 +267,7 @@ where
     };
     let service = hyper::service::service_fn(move |request| {
         first_request.request();
+        timer.end_wait();
         service.call(request)
     });
     // With upgrades, hyper-util ignores `http1_only`.
@@ -299,8 +301,7 @@ where
 /// h2 closes the connection at 20. Unauthenticated peers can connect too, so a limit remains.
 const RESET_STREAMS_MAX: usize = 8192;
 
-fn builder(host: &Host, port: &HttpPort, place: &Place) -> auto::Builder<HostExecutor> {
-    let timer = HostTimer::new(Arc::clone(&host.clock), place.clone());
+fn builder(host: &Host, port: &HttpPort, timer: HostTimer) -> auto::Builder<HostExecutor> {
     let mut builder = auto::Builder::new(HostExecutor { host: host.clone(), port: port.name });
     builder
         .http1()
@@ -347,18 +348,25 @@ struct HostTimer {
     clock: Arc<dyn Clock>,
     /// The same moment on both clocks.
     origin: (Instant, Monotonic),
+    wait: HostSleep,
 }
 
 impl HostTimer {
     fn new(clock: Arc<dyn Clock>, place: Place) -> Self {
         let origin = (Instant::now(), clock.now());
-        Self { place, clock, origin }
+        Self { place, clock, origin, wait: HostSleep::default() }
+    }
+
+    /// hyper keeps its sleep during a request, which would leave the peer listed as idle.
+    fn end_wait(&self) {
+        *self.wait.0.lock() = None;
     }
 }
 
 impl Timer for HostTimer {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Sleep>> {
-        Box::pin(HostSleep(Mutex::new(self.place.wait(duration))))
+        *self.wait.0.lock() = Some(self.place.wait(duration));
+        Box::pin(self.wait.clone())
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
@@ -370,15 +378,15 @@ impl Timer for HostTimer {
     }
 }
 
-/// hyper requires `Sync`. The mutex is never locked.
-struct HostSleep(Mutex<BoxFuture<'static, ()>>);
+/// The connection's current wait for a request head. hyper needs no other sleep without HTTP/2 keep-alive pings.
+#[derive(Clone, Default)]
+struct HostSleep(Arc<Mutex<Option<BoxFuture<'static, ()>>>>);
 
 impl Future for HostSleep {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let sleep = self.get_mut().0.get_mut();
-        sleep.as_mut().poll(cx)
+        self.0.lock().as_mut().map_or(Poll::Pending, |wait| wait.as_mut().poll(cx))
     }
 }
 

@@ -26,8 +26,9 @@ impl Signing {
         body: Option<&[u8]>,
         now_ms: u64,
     ) -> Result<(), OutboundError> {
-        let value =
-            |text: &str| HeaderValue::from_str(text).map_err(|_| OutboundError::Credentials);
+        let value = |text: &str| {
+            HeaderValue::from_bytes(text.as_bytes()).map_err(|_| OutboundError::Credentials)
+        };
         let date = amz_date(now_ms);
         let payload = &body.map_or_else(|| "UNSIGNED-PAYLOAD".to_owned(), ashlar_sign::sha256);
         head.headers.insert("x-amz-date", value(&date)?);

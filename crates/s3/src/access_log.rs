@@ -4,12 +4,12 @@
 
 use crate::access::{Authorizer, BucketState, RequestRecord, TlsVersion};
 use crate::config::WallClock;
-use crate::history::timestamp;
 use crate::protocol::request::Request;
 use crate::protocol::response::Answer;
 use crate::protocol::subresource::Subresource;
 use crate::protocol::url::{self, encode_path};
 use crate::routing::Operation;
+use crate::time_text::timestamp;
 use ashlar_types::access_log::Logging;
 use ashlar_types::{Bucket, BucketSetting, SettingKind};
 use parking_lot::Mutex;

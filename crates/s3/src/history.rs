@@ -3,12 +3,13 @@
 //! `BUCKET--at--WHEN` is a read-only bucket, where `WHEN` is a snapshot or a time. [`AT_HEADER`] selects the same on `BUCKET`.
 
 use crate::protocol::error::{Code, S3Error, S3Result};
+use crate::time_text;
 use ashlar_types::BucketName;
 use ashlar_types::history::{History, Past, Point};
 use http::HeaderMap;
 use jiff::Timestamp;
 
-pub use crate::protocol::time::timestamp;
+pub use crate::compat::time::timestamp;
 
 /// The action that reads the past.
 pub const READ: &str = "history:Read";
@@ -100,25 +101,26 @@ fn time_in_window(history: &History, text: &str, now_ms: u64) -> Result<u64, Str
         return Err("the bucket cannot be read at a time, because it has no history window; see `ashlar bucket history`".to_owned());
     };
     match u64::try_from(time.as_millisecond()) {
-        Ok(time_ms) if time_ms > now_ms => {
-            Err(format!("{time} is in the future; the time is now {}", timestamp(now_ms)))
-        }
+        Ok(time_ms) if time_ms > now_ms => Err(format!(
+            "{time} is in the future; the time is now {}",
+            time_text::timestamp(now_ms)
+        )),
         Ok(time_ms) if time_ms >= start_ms => Ok(time_ms),
         _ => Err(format!(
             "{time} is outside the bucket's history, which starts at {}",
-            timestamp(start_ms)
+            time_text::timestamp(start_ms)
         )),
     }
 }
 
 /// Reads a time with an offset, or a date in UTC.
 pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
-    crate::time_text::parse(text, None).ok()
+    time_text::parse(text, None).ok()
 }
 
 /// A time in the form that fits into a name, to the second.
 pub fn compact_time(time_ms: u64) -> String {
-    timestamp(time_ms).strftime("%Y%m%dt%H%M%Sz").to_string()
+    time_text::timestamp(time_ms).strftime("%Y%m%dt%H%M%Sz").to_string()
 }
 
 fn shortened(text: &str) -> String {

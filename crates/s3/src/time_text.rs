@@ -7,6 +7,7 @@ mod fields;
 #[cfg(test)]
 mod tests;
 
+pub use crate::protocol::time::timestamp;
 pub use error::TimeError;
 
 use fields::{Fields, Zone};

@@ -28,6 +28,15 @@ fn the_version_is_followed_by_the_commit() {
 }
 
 #[test]
+fn a_node_may_use_huge_pages_if_they_have_2_mib() {
+    let machine = Machine::new();
+    let node = machine.start(&["d"]);
+    let size = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/hpage_pmd_size");
+    let status = fs::read_to_string(format!("/proc/{}/status", node.id())).unwrap();
+    assert_eq!(status.contains("THP_enabled:\t1"), size.is_ok_and(|size| size == "2097152\n"));
+}
+
+#[test]
 fn a_node_survives_output_that_cannot_be_written() {
     let full: fn(File) -> Stdio = |_| File::options().write(true).open("/dev/full").unwrap().into();
     let closed_pipe: fn(File) -> Stdio = |_| std::io::pipe().unwrap().1.into();

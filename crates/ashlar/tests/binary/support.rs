@@ -143,6 +143,10 @@ impl Process {
         assert!(status.is_some_and(|status| status.stopped()), "{}", self.stderr());
     }
 
+    pub(crate) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     pub(crate) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }

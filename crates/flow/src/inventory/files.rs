@@ -1,8 +1,8 @@
 //! Encodes the data files of a report, as compressed CSV or as Parquet. The calls block.
 
 use anyhow::{Context as _, Result};
-use ashlar_s3::history::timestamp;
 use ashlar_s3::inventory::{Column, Value, ValueType};
+use ashlar_s3::time_text::timestamp;
 use flate2::write::GzEncoder;
 use parquet::basic::Compression;
 use parquet::data_type::{BoolType, ByteArray, ByteArrayType, DataType, Int64Type};

@@ -180,7 +180,7 @@ impl Remote {
             request = request.header(RANGE, format!("bytes={first}-{last}"));
         }
         if let Some(etag) = read.if_match {
-            request = request.header(IF_MATCH, format!("\"{etag}\""));
+            request = request.header(IF_MATCH, format!("\"{etag}\"").into_bytes());
         }
         let (headers, body) = self.send(request).await.map_err(|error| match error {
             SourceError::Refused { status: 405, code, .. }

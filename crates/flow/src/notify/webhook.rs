@@ -135,8 +135,8 @@ fn signature(mut signer: Hmac<Sha256>, id: &str, seconds: u64, body: &[u8]) -> S
 /// As in MinIO, a token of two words already names its scheme.
 fn authorization(token: &str) -> Result<HeaderValue> {
     let text = if token.contains(' ') { token.to_owned() } else { format!("Bearer {token}") };
-    let mut value =
-        HeaderValue::from_str(&text).context("the token contains a control character")?;
+    let mut value = HeaderValue::from_bytes(text.as_bytes())
+        .context("the token contains a control character")?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -159,6 +159,7 @@ mod tests {
     fn a_token_cannot_add_a_header() {
         assert_eq!(authorization("abc").unwrap(), "Bearer abc");
         assert_eq!(authorization("Basic abc").unwrap(), "Basic abc");
+        assert_eq!(authorization("é").unwrap().as_bytes(), "Bearer é".as_bytes());
         assert!(authorization("abc\r\nx-other: 1").is_err());
     }
 }

@@ -235,6 +235,17 @@ async fn s5_who_says_nothing_for_the_longest_makes_room_and_who_is_served_does_n
     assert!(more.is_err(), "it is still being answered");
 }
 
+#[tokio::test(start_paused = true)]
+async fn s5_running_requests_do_not_delay_the_eviction_of_an_idle_peer() {
+    let (host, _serving) = start(HttpPort { connections_max: 9, ..PORT }, Peer::Member).await;
+    let _running = futures::future::join_all((0..8).map(|_| ask(&host, "/hang"))).await;
+    let _idle = send(&host, "").await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let begun = Instant::now();
+    served_after(&host).await;
+    assert_eq!(begun.elapsed(), Duration::ZERO);
+}
+
 /// Newcomers would else drive each other out before anybody has heard them.
 #[tokio::test(start_paused = true)]
 async fn who_has_just_come_is_heard_before_he_makes_room() {

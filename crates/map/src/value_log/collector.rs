@@ -119,7 +119,7 @@ fn relocate(log: &ValueLog<impl OrderedMap>, number: u64, length: u64) -> Result
             writes.put(key.to_vec(), value.to_vec());
         }
         log.commit(&mut writer, writes)?;
-        drop(writer);
+        parking_lot::MutexGuard::unlock_fair(writer);
         log.sync_if_due()?;
     }
     Ok(())

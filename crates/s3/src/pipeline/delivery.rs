@@ -65,8 +65,8 @@ impl Delivery {
             ("x-amz-server-side-encryption-aws-kms-key-id", key_id),
         ] {
             if let Some(value) = value {
-                headers
-                    .insert(name, HeaderValue::from_str(value).map_err(|_| Code::InvalidArgument)?);
+                let value = HeaderValue::from_bytes(value.as_bytes());
+                headers.insert(name, value.map_err(|_| Code::InvalidArgument)?);
             }
         }
         Ok(headers)

@@ -140,7 +140,8 @@ fn headers_of(fields: &Fields, original: &HeaderMap) -> S3Result<HeaderMap> {
             name if is_header(name) => (name, value.clone()),
             _ => continue,
         };
-        let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value))
+        let (Ok(name), Ok(value)) =
+            (HeaderName::try_from(name), HeaderValue::try_from(value.into_bytes()))
         else {
             let message =
                 format!("the form field '{field}' has characters that a header cannot hold");

@@ -93,21 +93,10 @@ pub fn parse(bytes: &[u8]) -> S3Result<Element> {
             }
             Event::Text(text) => add_text(&mut open, &text.xml10_content())?,
             Event::CData(text) => add_text(&mut open, &text.xml10_content())?,
-            // quick-xml refuses only this character, which the writer escapes like any other.
-            Event::GeneralRef(reference) if reference.xml10_content() == "#x0" => {
-                add_text(&mut open, "\0")?;
-            }
             Event::GeneralRef(reference) => {
-                let resolved = reference.resolve_char_ref().map_err(malformed)?;
-                let text = match resolved {
-                    Some(letter) => letter.to_string(),
-                    None => {
-                        quick_xml::escape::resolve_predefined_entity(&reference.xml10_content())
-                            .ok_or_else(|| malformed("an unknown entity"))?
-                            .to_owned()
-                    }
-                };
-                add_text(&mut open, &text)?;
+                let letter = resolve(&reference.xml10_content());
+                let letter = letter.ok_or_else(|| malformed("an unknown entity or character"))?;
+                add_text(&mut open, letter.encode_utf8(&mut [0; 4]))?;
             }
             Event::DocType(_) => return Err(malformed("a document type is not allowed")),
             Event::Comment(_) | Event::Decl(_) | Event::PI(_) => {}
@@ -120,6 +109,18 @@ pub fn parse(bytes: &[u8]) -> S3Result<Element> {
         }
         _ => Err(malformed("one root element is expected")),
     }
+}
+
+/// Unlike quick-xml, this accepts the characters that XML forbids, because a key may contain them.
+fn resolve(reference: &str) -> Option<char> {
+    let Some(number) = reference.strip_prefix('#') else {
+        return quick_xml::escape::resolve_predefined_entity(reference)?.chars().next();
+    };
+    let (digits, radix) = number.strip_prefix('x').map_or((number, 10), |digits| (digits, 16));
+    if digits.starts_with('+') {
+        return None;
+    }
+    char::from_u32(u32::from_str_radix(digits, radix).ok()?)
 }
 
 pub(crate) fn named(name: impl AsRef<[u8]>) -> Element {
@@ -227,7 +228,7 @@ mod tests {
 
     #[test]
     fn what_was_written_reads_back() {
-        let key = " <a>&\"b\"\t\r\n\0\x01 ä";
+        let key = " <a>&\"b\"\t\r\n\0\x01 ä\u{fffe}\u{ffff}";
         let text = Xml::document("Root", |xml| {
             xml.text("Key", key);
             xml.element("Inner", |xml| xml.value("Size", 7));
@@ -235,6 +236,12 @@ mod tests {
         let root = parse(text.as_bytes()).expect("well formed");
         assert_eq!((root.name.as_str(), root.raw_text("Key")), ("Root", Some(key)));
         assert_eq!(root.children[1].text("Size").as_deref(), Some("7"));
+    }
+
+    #[test]
+    fn a_reference_may_be_decimal_or_hexadecimal() {
+        let root = parse(b"<a>&#65;&#x00E4;&#65535;&apos;</a>").expect("well formed");
+        assert_eq!(root.content(), "Aä\u{ffff}'");
     }
 
     #[test]
@@ -259,6 +266,10 @@ mod tests {
             "<a/><b/>",
             "<!DOCTYPE a [<!ENTITY x \"y\">]><a>&x;</a>",
             "<a>&x;</a>",
+            "<a>&#;</a>",
+            "<a>&#+65;</a>",
+            "<a>&#xd800;</a>",
+            "<a>&#x110000;</a>",
             &deep,
             &many,
         ] {

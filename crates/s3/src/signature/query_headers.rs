@@ -44,9 +44,20 @@ pub(super) fn remove_placeholder_checksums(query: &mut Query) {
 }
 
 fn parse(name: &str, value: &str) -> S3Result<(HeaderName, HeaderValue)> {
-    name.parse().ok().zip(value.parse().ok()).ok_or_else(|| {
+    name.parse().ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok()).ok_or_else(|| {
         let message =
             format!("the query parameter {name:?} has characters that a header cannot have");
         S3Error::new(Code::InvalidArgument, message)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_may_have_any_text_except_control_characters() {
+        assert_eq!(parse("x-amz-meta-a", "é").unwrap().1.as_bytes(), "é".as_bytes());
+        assert_eq!(parse("x-amz-meta-a", "b\r\nc: d").unwrap_err().code, Code::InvalidArgument);
+    }
 }

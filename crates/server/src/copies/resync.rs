@@ -121,7 +121,8 @@ fn copy(set: &CopySet, target: &Location, from: &dyn File, to: &Arc<dyn File>) -
         let paused = set.gate.write();
         let length = from.read_at(&mut block, offset)?;
         target.run(&set.host, move || to.write_at(&block[..length], offset))?;
-        drop(paused);
+        // A plain unlock would let this loop take the gate again before the waiting writers.
+        parking_lot::RwLockWriteGuard::unlock_fair(paused);
         if offset > 0 && offset.is_multiple_of(SYNC_BYTES) {
             sync()?;
         }

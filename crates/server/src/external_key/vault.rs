@@ -40,7 +40,7 @@ impl<'a> Vault<'a> {
             None => secrets::from_env(&*host.disk, "ASHLAR_VAULT_TOKEN")?,
         };
         let token = token
-            .and_then(|token| HeaderValue::from_str(token.trim()).ok())
+            .and_then(|token| HeaderValue::from_bytes(token.trim().as_bytes()).ok())
             .filter(|token| !token.is_empty());
         let mut headers = HeaderMap::new();
         headers.insert("x-vault-token", token.context("the Vault token is missing or malformed: set --vault-token-file (ASHLAR_VAULT_TOKEN_FILE)")?);

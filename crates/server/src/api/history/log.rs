@@ -9,7 +9,7 @@ use ashlar_api::history::{
     self as api, Activity, ActivityInterval, LogEntries, LogEntry, ReadActivity, ReadLog,
 };
 use ashlar_flow::history::settings_log;
-use ashlar_s3::history::timestamp;
+use ashlar_s3::time_text::timestamp;
 use ashlar_types::AttributeKind;
 use ashlar_types::history::{Action, HiddenId, KeyChange, Log};
 use ashlar_types::setting_history::RecordedChange;

@@ -5,7 +5,8 @@ use ashlar_api::history::{
     SettingInfo, SnapshotInfo,
 };
 use ashlar_flow::history::{ChangedSetting, SettingOutcome};
-use ashlar_s3::history::{past_name, timestamp};
+use ashlar_s3::history::past_name;
+use ashlar_s3::time_text::timestamp;
 use ashlar_types::Bucket;
 use ashlar_types::history::{
     Difference, History, KeyState, Origin, Point, Restore, RestoreState, Selection, Snapshot,

@@ -7,7 +7,7 @@ use super::session::Session;
 use super::state::{self, State, Versions, When};
 use anyhow::{Context as _, Result, ensure};
 use ashlar_client::Client;
-use ashlar_s3::history::timestamp;
+use ashlar_s3::time_text::timestamp;
 use ashlar_types::BucketId;
 use ashlar_types::history::{HiddenId, History, Origin, Point, Selection};
 use std::time::Duration;
