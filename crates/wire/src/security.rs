@@ -86,7 +86,7 @@ impl fmt::Debug for Authority {
 impl Authority {
     /// Generates a new authority.
     pub fn create() -> Result<Self, SecurityError> {
-        Self::with_key(&KeyPair::generate()?)
+        Self::with_key(&generate_key()?)
     }
 
     fn with_key(key: &KeyPair) -> Result<Self, SecurityError> {
@@ -116,7 +116,7 @@ impl Authority {
 
     /// A certificate and a fresh key for a node.
     pub fn issue(&self, node: &str) -> Result<Credentials, SecurityError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let certificate = node_params(node)?.signed_by(&key, &self.issuer)?;
         Ok(Credentials {
             authority_pem: self.certificate_pem.clone(),
@@ -138,6 +138,11 @@ impl Authority {
     }
 }
 
+/// rcgen's default is P-384, which makes every handshake slower.
+fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 fn fingerprint(pem: &str) -> Result<[u8; 32], SecurityError> {
     Ok(Sha256::digest(CertificateDer::from_pem_slice(pem.as_bytes())?).into())
 }
@@ -151,7 +156,7 @@ fn node_params(node: &str) -> Result<CertificateParams, SecurityError> {
 
 /// Generates a joining node's key and certificate signing request.
 pub fn signing_request() -> Result<(KeyPem, String), SecurityError> {
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     let request =
         CertificateParams::new(vec![INTERNAL_NAME.to_owned()])?.serialize_request(&key)?;
     Ok((KeyPem(key.serialize_pem()), request.pem()?))

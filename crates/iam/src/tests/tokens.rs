@@ -26,7 +26,8 @@ impl Fixture {
 
     /// Replaces the issuer's key, and returns a token that the new one has signed.
     fn rotate(&self) -> String {
-        let key = EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let key = EncodingKey::from_ec_der(&key.serialize_der());
         let jwk = Jwk::from_encoding_key(&key, Algorithm::ES256).unwrap();
         self.internet.publish("/keys", 200, &json!({"keys": [{"kty": "new"}, jwk]}).to_string());
         let claims = json!({"iss": ISSUER, "sub": "pod", "aud": "s3", "exp": 1e11});
