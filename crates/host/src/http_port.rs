@@ -252,7 +252,7 @@ where
 {
     let timer = HostTimer::new(Arc::clone(&host.clock), place.clone());
     let builder = builder(host, port, timer.clone());
-    // hyper runs no timer while it detects the HTTP version, or on an HTTP/2 connection without requests.
+    // hyper runs no timer on an HTTP/2 connection without requests.
     let first_request = Shutdown::default();
     let requested = first_request.requested();
     let unused = async {

@@ -285,7 +285,7 @@ pub fn sign(
     let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
     let mut builder = http::Request::builder().method(call.method.as_str()).uri(target);
     for (name, value) in headers.iter().chain(&call.unsigned) {
-        builder = builder.header(name, value);
+        builder = builder.header(name, value.as_bytes());
     }
     if !matches!(call.form, Form::Presigned(_) | Form::Anonymous) {
         builder = builder.header("authorization", signer.authorization(&head, &query));
