@@ -1,9 +1,7 @@
-//! Released items that were replaced: mainly the [`Backend`](crate::Backend) trait, with adapters to and from
-//! [`Storage`](crate::storage::Storage).
+//! The released [`Backend`](crate::Backend) trait, and its adapters to and from [`Storage`](crate::storage::Storage).
 
 pub(crate) mod backend;
 pub(crate) mod from_backend;
-pub(crate) mod time;
 mod to_backend;
 
 pub use to_backend::to_backend;

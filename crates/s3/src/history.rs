@@ -2,6 +2,8 @@
 //!
 //! `BUCKET--at--WHEN` is a read-only bucket, where `WHEN` is a snapshot or a time. [`AT_HEADER`] selects the same on `BUCKET`.
 
+mod compat;
+
 use crate::protocol::error::{Code, S3Error, S3Result};
 use crate::time_text;
 use ashlar_types::BucketName;
@@ -9,7 +11,7 @@ use ashlar_types::history::{History, Past, Point};
 use http::HeaderMap;
 use jiff::Timestamp;
 
-pub use crate::compat::time::timestamp;
+pub use compat::timestamp;
 
 /// The action that reads the past.
 pub const READ: &str = "history:Read";

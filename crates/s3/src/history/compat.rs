@@ -1,4 +1,4 @@
-//! Times as jiff 0.2 represents them.
+//! The released `timestamp`, whose result is a type of jiff 0.2.
 
 use jiff_0_2::Timestamp;
 
