@@ -7,23 +7,23 @@ use std::process::Command;
 /// Pinned, so that a new release of a package cannot fail an old commit.
 const CLIENTS: [&str; 12] = [
     "minio==7.2.20",
-    "boto3==1.44.3",
+    "boto3==1.45.15",
     "awscli==1.46.3",
-    "pyarrow==26.0.1",
+    "pyarrow==27.0.0",
     "obstore==0.12.1",
     "playwright==1.66.1",
-    "xxhash==3.6.0",
+    "xxhash==4.1.0",
     "standardwebhooks==1.4.2",
-    "aws-lambda-powertools==3.42.2",
+    "aws-lambda-powertools==3.42.3",
     "pydantic==2.14.4",
     "duckdb==2.0.1",
-    "pillow==13.0.0",
+    "pillow==13.1.0",
 ];
 /// What the sign-on suite needs in addition.
 const SIGN_ON: [&str; 2] = ["django==5.2.20", "django-oidc-provider==0.9.0"];
 /// What the broker suite needs in addition.
 const BROKERS: [&str; 6] = [
-    "confluent-kafka==2.16.2",
+    "confluent-kafka==2.17.0",
     "nats-py==2.17.0",
     "pg8000==1.31.8",
     "pika==1.5.2",
@@ -31,12 +31,12 @@ const BROKERS: [&str; 6] = [
     "scramp==1.5.0",
 ];
 /// What the large history suite needs in addition.
-const DELTA_LAKE: [&str; 2] = ["arro3-core==0.9.1", "deltalake==1.7.0"];
+const DELTA_LAKE: [&str; 2] = ["arro3-core==0.9.1", "deltalake==1.8.0"];
 /// What the suite for the release files needs in addition.
 const SBOM: [&str; 1] = ["cyclonedx-python-lib[json-validation]==11.14.0"];
 /// The C compiler and linker of release builds.
-const PACKAGING: [&str; 2] = ["cargo-zigbuild==0.24.1", "ziglang==0.17.1"];
-const LINTERS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
+const PACKAGING: [&str; 2] = ["cargo-zigbuild==0.25.1", "ziglang==0.17.1"];
+const LINTERS: [&str; 2] = ["ruff==0.17.9", "mypy==2.5.0"];
 /// Scripts in `jepsen/clients` that are older than the lint and exempt from it.
 const EXEMPT: [&str; 8] =
     ["boto", "cli", "commands", "lakes", "raw", "recorded", "suite", "versions"];
