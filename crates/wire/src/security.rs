@@ -352,6 +352,17 @@ mod tests {
     }
 
     #[test]
+    fn all_keys_of_a_cluster_are_on_p256() {
+        let authority = Authority::create().expect("creates");
+        let issued = authority.issue("node-1").expect("issues").key;
+        let (requested, _) = signing_request().expect("requests");
+        for key in [authority.key(), &issued, &requested] {
+            let key = KeyPair::from_pem(key.reveal()).expect("parses");
+            assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+        }
+    }
+
+    #[test]
     fn an_authority_signs_requests_and_reloads() {
         let authority = Authority::create().expect("creates");
         let (key, request) = signing_request().expect("requests");
