@@ -46,7 +46,10 @@ fn configure_huge_pages() {
 
 fn execute(cli: Cli) -> Result<()> {
     let endpoint = match &cli.command {
-        cli::Command::Server(args) => args.otlp_endpoint.as_deref(),
+        cli::Command::Server(args) => {
+            args.prepare_signals()?;
+            args.otlp_endpoint.as_deref()
+        }
         _ => {
             exit_quietly_on_closed_output();
             None

@@ -4,10 +4,10 @@ mod banner;
 mod certificate;
 mod minio;
 mod runtime;
+mod signals;
 
 use crate::cli::external_key::{self, ExternalKeyArgs};
 use crate::cli::provision;
-use crate::cli::signal::stop_signal;
 use crate::logging::announce;
 use crate::{ownership, permissions};
 use anyhow::{Result, bail};
@@ -27,7 +27,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::Signal;
 
 #[derive(Debug, Args)]
 pub(crate) struct ServerArgs {
@@ -94,6 +94,14 @@ pub(crate) struct ServerArgs {
     pub(crate) bootstrap: BootstrapArgs,
 }
 
+impl ServerArgs {
+    /// Must run before the process starts any thread.
+    pub(crate) fn prepare_signals(&self) -> Result<()> {
+        // `--init` runs no node, so a signal simply ends it.
+        if self.bootstrap.init { Ok(()) } else { signals::block_stop() }
+    }
+}
+
 #[derive(Debug, Default, Args)]
 pub(crate) struct BootstrapArgs {
     /// Form or join a cluster of these nodes, including this one: HOST or HOST:PORT, separated by commas. Ranges such as
@@ -140,9 +148,15 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 const HUNG_DISK_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(host: Host, args: ServerArgs) -> Result<()> {
-    // First of all: until a handler is installed, SIGHUP kills the process.
-    let hangups = signal(SignalKind::hangup())?;
+    let hangups = signals::hangups()?;
     let (init, policy) = (args.bootstrap.init, args.bootstrap.policy());
+    // Reading the configuration may block, and nothing else acts on the blocked signals yet.
+    let early_stop = Box::pin(async move {
+        if !init && signals::until_stop().await.is_ok() {
+            std::process::exit(0);
+        }
+    });
+    let early_stop = host.tasks.spawn(TaskKind::Background("stop before the start"), early_stop);
     // With a configuration file, standard output is usually a service log.
     let show_secret = args.config.is_none();
     minio::warn_of_ignored_variables();
@@ -161,8 +175,6 @@ pub(crate) async fn run(host: Host, args: ServerArgs) -> Result<()> {
     permissions::restrict_existing(&host, &config);
     // Not in the node itself: the nodes of a demo share one process.
     config.s3.memory_bytes = config.s3.memory_bytes.or_else(process::stream_memory);
-    // A node may wait for its peers indefinitely, and the first process of a container ignores unhandled signals.
-    let stop = Box::pin(stop_signal());
     let (fence, supervisor) = (Fence::new(host.clone()), Handle::current());
     // The start reports a damaged list.
     let added = NodeDir::beside(&host, &config.dir).added_disks().unwrap_or_default();
@@ -177,9 +189,10 @@ pub(crate) async fn run(host: Host, args: ServerArgs) -> Result<()> {
         policy,
         set_ups,
         show_secret,
-        stop,
+        stop: Box::pin(signals::until_stop()),
         hangups,
     };
+    early_stop.abort();
     Box::pin(server.supervise()).await
 }
 
@@ -213,6 +226,7 @@ struct Server {
     policy: Bootstrap,
     set_ups: Vec<SetUp>,
     show_secret: bool,
+    /// Must first be polled on the supervisor's runtime, to which it then belongs.
     stop: LocalBoxFuture<'static, Result<()>>,
     hangups: Signal,
 }
@@ -334,6 +348,7 @@ impl Server {
         let mut words = std::env::args_os();
         let mut command = std::process::Command::new(words.next().unwrap_or_default());
         external_key::hand_over(&self.config, &mut command)?;
+        signals::defer_hangups()?;
         let error =
             command.args(words).env("ASHLAR_NO_BOOTSTRAP", "1").env(ADDED_DISKS, added).exec();
         bail!("cannot restart from another disk ({error}): start the node again")

@@ -15,4 +15,5 @@ mod recover;
 mod reference;
 mod release;
 mod root_key;
+mod signals;
 mod support;

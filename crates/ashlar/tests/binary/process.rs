@@ -1,4 +1,4 @@
-//! Output streams, signals, file modes and path expansion.
+//! Output streams, certificate reloads, file modes and path expansion.
 
 use crate::support::{Machine, Process, succeeds};
 use ashlar_wire::{Authority, INTERNAL_NAME, Security};
