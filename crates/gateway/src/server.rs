@@ -81,14 +81,22 @@ impl std::fmt::Debug for TlsConfig {
 /// Why TLS cannot be served with this certificate and key.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// Not PEM, or without a certificate or key.
-    #[error("the S3 TLS certificate or key is not PEM: {0}; check s3.tls_cert and s3.tls_key")]
-    Pem(#[from] rustls_pki_types::pem::Error),
+    /// Not PEM, or without a certificate or key. The parser's error can quote the key, so it is neither shown nor a source.
+    #[error(
+        "the S3 TLS certificate or key is missing or not valid PEM; check s3.tls_cert and s3.tls_key"
+    )]
+    Pem(rustls_pki_types::pem::Error),
     /// They do not belong together, or are of a kind that is not supported.
     #[error(
         "the S3 TLS certificate and key cannot be used together: {0}; check s3.tls_cert and s3.tls_key"
     )]
     Unusable(#[from] rustls::Error),
+}
+
+impl From<rustls_pki_types::pem::Error> for TlsError {
+    fn from(error: rustls_pki_types::pem::Error) -> Self {
+        Self::Pem(error)
+    }
 }
 
 impl TlsConfig {

@@ -280,10 +280,13 @@ impl RunningNode {
     }
 
     /// Reads the certificate and key of the S3 port again; returns false if the port has none. On error the previous
-    /// certificate stays in use.
+    /// certificate stays in use, and the node has a remark until a reload succeeds.
     pub fn reload_certificates(&self) -> Result<bool> {
-        let (Some(current), Some(new)) = (&self.s3_tls, gateway_tls(&self.host, &self.config)?)
-        else {
+        let loaded = gateway_tls(&self.host, &self.config);
+        // Remarks need no authentication, so the cause is left to the log.
+        let problem = "a restart would fail: the files cannot be used";
+        self.readiness.remark("S3 certificate", loaded.is_err().then(|| problem.to_owned()));
+        let (Some(current), Some(new)) = (&self.s3_tls, loaded?) else {
             return Ok(false);
         };
         current.replace(&new)?;

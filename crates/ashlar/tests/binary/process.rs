@@ -71,11 +71,20 @@ fn sighup_loads_a_new_certificate_and_rejects_a_mismatched_one() {
     node.signal(Signal::HUP);
     node.wait_until(|node| node.stderr().contains("keeping the previous S3 certificate"));
     assert!(serves(&old) && !serves(&new));
+    assert!(machine.health().contains("S3 certificate: a restart would fail"));
+
+    // The parser's error quotes a key without line breaks, as a list of bytes.
+    fs::write(machine.path("key"), new.key.reveal().replace('\n', " ")).unwrap();
+    node.signal(Signal::HUP);
+    node.wait_until(|node| node.stderr().contains("not valid PEM"));
+    let quoted = format!("{:?}", b"PRIVATE KEY");
+    assert!(!node.stderr().contains(quoted.trim_matches(['[', ']'])), "{}", node.stderr());
 
     fs::write(machine.path("key"), new.key.reveal()).unwrap();
     node.signal(Signal::HUP);
     node.wait_until(|node| node.stderr().contains("reloaded the S3 certificate"));
     assert!(serves(&new) && !serves(&old));
+    assert!(!machine.health().contains("S3 certificate"));
 }
 
 fn mode(path: &Path) -> u32 {

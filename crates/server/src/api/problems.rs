@@ -299,6 +299,9 @@ fn reported_by(nodes: &[NodeStatus]) -> Vec<Problem> {
             Some("external key") => {
                 "restore the key file or the access to Vault, and keep the node running until then"
             }
+            Some("S3 certificate") => {
+                "correct the certificate and key files, and keep the node running until then; its log has the cause"
+            }
             Some("newer metadata" | "possibly newer metadata") => REPEAT_RECOVERY,
             Some("master key") => "run `ashlar master-key status`",
             Some("metadata copies") => {

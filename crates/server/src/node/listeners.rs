@@ -1,7 +1,7 @@
 //! Opens the node's ports and loads the certificate of the public ones.
 
 use crate::config::NodeConfig;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use ashlar_host::{Host, Listener};
 use ashlar_types::Role;
 
@@ -34,6 +34,8 @@ pub(super) fn gateway_tls(
         String::from_utf8(bytes).with_context(|| format!("{} is not PEM", path.display()))
     };
     let tls = ashlar_gateway::TlsConfig { cert_pem: read(cert)?, key_pem: read(key)? };
-    tls.check().with_context(|| format!("cannot use {} and {}", cert.display(), key.display()))?;
+    // The error's text already includes its cause.
+    tls.check()
+        .map_err(|error| anyhow!("cannot use {} and {}: {error}", cert.display(), key.display()))?;
     Ok(Some(tls))
 }
