@@ -89,8 +89,12 @@ impl RootKey {
         for (name, stored) in
             Self::variables().into_iter().zip([&self.access_key, &self.secret_key])
         {
-            if !variable(name).is_ok_and(|value| value.is_none_or(|value| value == *stored)) {
-                tracing::warn!(%file, "{name} differs from the stored root key and is ignored; {REMEDY}");
+            match variable(name) {
+                Ok(Some(value)) if value != *stored => {
+                    tracing::warn!(%file, "{name} differs from the stored root key and is ignored; {REMEDY}");
+                }
+                Ok(_) => {}
+                Err(error) => tracing::warn!(%file, "using the stored root key: {error:#}"),
             }
         }
     }
