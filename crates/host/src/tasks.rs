@@ -249,6 +249,11 @@ impl Shutdown {
         self.0.cancel();
     }
 
+    /// A shutdown for one part of the node. It follows this one, and can also be requested alone.
+    pub fn child(&self) -> Self {
+        Self(self.0.child_token())
+    }
+
     /// Whether it was requested.
     pub fn is_requested(&self) -> bool {
         self.0.is_cancelled()

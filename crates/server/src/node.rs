@@ -75,7 +75,7 @@ pub struct RunningNode {
     backend: Option<Arc<dyn Backend>>,
     _gateway: Arc<ashlar_gateway::Gateway>,
     s3_tls: Option<ReloadableTls>,
-    keep_alive: ashlar_gateway::KeepAlive,
+    s3_closer: Option<s3_port::Closer>,
     access_logs: Option<AccessLogs>,
     archive: Archive,
     auditor: Arc<Auditor>,
@@ -174,7 +174,7 @@ impl RunningNode {
             backend: s3.backend,
             _gateway: s3.gateway,
             s3_tls: s3.tls,
-            keep_alive: s3.keep_alive,
+            s3_closer: s3.closer,
             access_logs: s3.access_logs,
             archive,
             auditor: services.auditor.clone(),
@@ -345,11 +345,19 @@ impl RunningNode {
         self.data.as_ref()
     }
 
-    /// Stops the node: transfers leadership while the ports still answer, closes the ports, and
-    /// flushes.
+    /// Stops the node: finishes open S3 requests, transfers leadership while the internal port still answers, closes
+    /// the other ports, and flushes.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            self.keep_alive.end(&*self.host.clock).await;
+            // A node that cannot finish its requests must give up its ranges at once.
+            let can_finish = self.serves() && self.failure().is_none();
+            self.readiness.set("stop", false, "the node is stopping");
+            if let Some(closer) = &self.s3_closer {
+                closer.close(&self.host).await;
+                if can_finish {
+                    closer.wait_for_requests(&self.host).await;
+                }
+            }
             if let Some(logs) = &self.access_logs {
                 logs.flush_before_stop().await;
             }
@@ -359,7 +367,7 @@ impl RunningNode {
                 self.archive.flush_before_stop(&meta).await;
                 meta.stop().await;
             }
-            // The handover takes a while. Only a cluster with other metadata nodes can store the requests of that time.
+            // The console and long requests may have added records. Only a cluster with other metadata nodes can store them.
             if let Some(logs) = &self.access_logs {
                 logs.flush_before_stop().await;
             }

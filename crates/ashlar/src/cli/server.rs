@@ -311,6 +311,7 @@ impl Server {
         match failure {
             Some(why) => self.end_failed(node, &why).await,
             None => {
+                tracing::info!("stopping");
                 node.stop().await;
                 Ok(End::Stopped)
             }

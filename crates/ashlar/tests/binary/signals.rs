@@ -1,10 +1,13 @@
-//! Signals that arrive while a server starts or restarts itself.
+//! Signals that arrive while a server starts, serves a request or restarts itself.
 
-use crate::support::{Machine, Process};
+use crate::support::{Machine, Process, TIMEOUT};
+use ashlar_sign::{Credentials, Head, Signer};
 use rustix::fs::{CWD, FileType, Mode, OFlags, mknodat, open};
 use rustix::process::Signal;
 use std::cell::OnceCell;
 use std::fs::{self, Permissions};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 
@@ -56,4 +59,55 @@ fn a_server_stops_while_it_waits_for_its_set_up_file() {
     node.wait_until(|_| open(&fifo, flags, Mode::empty()).is_ok_and(|end| writer.set(end).is_ok()));
     node.signal(Signal::INT);
     assert!(node.wait().success(), "{}", node.stderr());
+}
+
+const ROOT_KEY: [(&str, &str); 2] =
+    [("ASHLAR_ROOT_ACCESS_KEY", "admin"), ("ASHLAR_ROOT_SECRET_KEY", "secret-of-the-test")];
+
+/// Sends the head of a request that is signed with [`ROOT_KEY`]. Each of `headers` ends with CRLF.
+fn request(machine: &Machine, method: &str, path: &str, headers: &str) -> BufReader<TcpStream> {
+    let [access_key, secret_key] = ROOT_KEY.map(|(_, value)| value.to_owned());
+    let credentials = Credentials { access_key, secret_key, region: "us-east-1".into() };
+    let date = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
+    let host = &*machine.s3;
+    let head = Head { method, path, headers: &[("host", host)], payload: "UNSIGNED-PAYLOAD" };
+    let query = Signer::new(&credentials, &date).presign(&head, &[], 600);
+    let mut stream = TcpStream::connect(host).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let start = format!("{method} {path}?{query} HTTP/1.1\r\nHost: {host}\r\nConnection: close");
+    stream.write_all(format!("{start}\r\n{headers}\r\n").as_bytes()).unwrap();
+    BufReader::new(stream)
+}
+
+/// The rest of a response that must be successful.
+fn success(mut connection: BufReader<TcpStream>) -> String {
+    let mut response = String::new();
+    connection.read_to_string(&mut response).unwrap();
+    assert!(response.trim_start().starts_with("HTTP/1.1 200"), "{response}");
+    response
+}
+
+#[test]
+fn an_upload_that_is_open_at_the_stop_succeeds() {
+    let machine = Machine::new();
+    let start = || Process::spawn(machine.server(&["d"]).envs(ROOT_KEY)).ready();
+    let mut node = start();
+    success(request(&machine, "PUT", "/bucket", "Content-Length: 0\r\n"));
+    // Too large to be stored in the metadata.
+    let body = "x".repeat(300_000);
+    let headers = format!("Content-Length: {}\r\nExpect: 100-continue\r\n", body.len());
+    let mut upload = request(&machine, "PUT", "/bucket/key", &headers);
+    let mut status = String::new();
+    upload.read_line(&mut status).unwrap();
+    assert_eq!(status, "HTTP/1.1 100 Continue\r\n");
+
+    node.signal(Signal::TERM);
+    node.wait_until(|_| TcpStream::connect(&machine.s3).is_err());
+    assert!(machine.health().contains("the node is stopping"));
+    upload.get_mut().write_all(body.as_bytes()).unwrap();
+    success(upload);
+    assert!(node.wait().success(), "{}", node.stderr());
+
+    let _node = start();
+    assert!(success(request(&machine, "GET", "/bucket/key", "")).ends_with(&body));
 }

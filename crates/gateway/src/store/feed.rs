@@ -8,6 +8,8 @@ use ashlar_client::Deadline;
 use ashlar_s3::{Code, Failure, S3Error};
 use ashlar_types::feed::{FeedPage, FeedRequest, Requester};
 use ashlar_types::{BucketName, RangeOp, Refusal};
+use futures::future::{Either, select};
+use std::pin::pin;
 use std::sync::Arc;
 
 impl<C: Cluster> Store<C> {
@@ -32,12 +34,14 @@ impl<C: Cluster> Store<C> {
         drop(ticket::take_turn().await);
         // One request of a listener can outlast many outages, so each page has its own deadline.
         let deadline = Deadline::new(Arc::clone(&self.host.clock));
-        match deadline.scope(self.read_current_feed(name, request)).await {
+        let reading = pin!(deadline.scope(self.read_current_feed(name, request)));
+        // A reader must not keep the port open.
+        match select(pin!(self.host.shutdown.requested()), reading).await {
             // Not `Unavailable`, which a listener would wait out.
-            Err(_) if self.host.shutdown.is_requested() => {
+            Either::Left(_) => {
                 Err(S3Error::new(Code::ServiceUnavailable, "the node is stopping").into())
             }
-            other => other,
+            Either::Right((page, _)) => page,
         }
     }
 

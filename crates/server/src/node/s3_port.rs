@@ -1,5 +1,9 @@
 //! Builds the gateway and serves the S3 port.
 
+mod closer;
+
+pub(super) use closer::Closer;
+
 use super::listeners::{gateway_tls, listen};
 use super::outbound;
 use super::parts::Parts;
@@ -18,8 +22,8 @@ use ashlar_flow::inventory::{InventoryWorker, Reporter};
 use ashlar_flow::job::MigrationWorker;
 use ashlar_flow::replicate::Sender;
 use ashlar_flow::transforms::Transforms;
-use ashlar_gateway::{Gateway, KeepAlive, ReloadableTls};
-use ashlar_host::Listener;
+use ashlar_gateway::{Gateway, ReloadableTls};
+use ashlar_host::{Host, Listener, Shutdown};
 use ashlar_iam::QueryService;
 use ashlar_iam::sign_on::SignOn;
 use ashlar_s3::Backend;
@@ -36,7 +40,7 @@ pub(super) struct S3Port {
     pub(super) gateway: Arc<Gateway>,
     pub(super) backend: Option<Arc<dyn Backend>>,
     pub(super) tls: Option<ReloadableTls>,
-    pub(super) keep_alive: KeepAlive,
+    pub(super) closer: Option<Closer>,
     pub(super) local: Option<LocalGateway>,
     pub(super) access_logs: Option<AccessLogs>,
 }
@@ -48,7 +52,7 @@ pub(super) async fn start(
 ) -> Result<S3Port> {
     let Services { host, config, auth, usage, .. } = &*parts.services;
     if !config.has(Role::Gateway) {
-        let (gateway, keep_alive) = (Arc::new(gateway(parts, sign_on)?), KeepAlive::default());
+        let gateway = Arc::new(gateway(host, parts, sign_on)?);
         if config.has(Role::Meta) {
             start_transfers(runner, parts, &gateway);
         }
@@ -56,14 +60,15 @@ pub(super) async fn start(
             gateway,
             backend: None,
             tls: None,
-            keep_alive,
+            closer: None,
             local: None,
             access_logs: None,
         });
     }
     let tls = gateway_tls(host, config)?.as_ref().map(ReloadableTls::new).transpose()?;
     let listener = listen(host, "S3", &config.s3.listen).await?;
-    let gateway = gateway(parts, sign_on)?;
+    let port_host = Host { shutdown: host.shutdown.child(), ..host.clone() };
+    let gateway = gateway(&port_host, parts, sign_on)?;
     let engine = start_transfers(runner, parts, &gateway);
     let logs = AccessLogs::new(host, gateway.deliverer(), &config.s3.region);
     let interval = Duration::from_secs(config.s3.access_log_interval_seconds.min(LOG_SECONDS_MAX));
@@ -79,22 +84,27 @@ pub(super) async fn start(
     usage.start(runner);
     runner.spawn("preload buckets", auth.clone().preload());
     let backend = Some(Arc::clone(gateway.backend()));
-    let keep_alive = gateway.keep_alive();
+    let (closing, closed) = (port_host.shutdown.clone(), Shutdown::default());
+    let closer = Closer { keep_alive: gateway.keep_alive(), closing, closed: closed.clone() };
     let serving =
-        ashlar_gateway::serve_reloadable(host.clone(), listener, tls.clone(), gateway.clone());
-    runner.spawn_graceful("S3 port", serving);
+        ashlar_gateway::serve_reloadable(port_host, listener, tls.clone(), gateway.clone());
+    runner.spawn_graceful("S3 port", async move {
+        serving.await;
+        closed.request();
+    });
     Ok(S3Port {
         gateway: Arc::new(gateway),
         backend,
         tls,
-        keep_alive,
+        closer: Some(closer),
         local,
         access_logs: Some(logs),
     })
 }
 
-fn gateway(Parts { setup, services, .. }: &Parts, sign_on: Arc<SignOn>) -> Result<Gateway> {
-    let Services { host, config, client, auth, usage, .. } = &**services;
+fn gateway(host: &Host, parts: &Parts, sign_on: Arc<SignOn>) -> Result<Gateway> {
+    let Parts { setup, services, .. } = parts;
+    let Services { config, client, auth, usage, .. } = &**services;
     let queries = QueryService::new(auth.clone(), outbound::client(host, config)?);
     let settings = gateway_config(config, &setup.enrolled.root_key);
     Ok(Gateway::with_spool(host, client.clone(), settings, &config.dir)
@@ -169,7 +179,6 @@ mod tests {
     use crate::identity::Identity;
     use crate::node::enrolment::Enrolled;
     use crate::node::storage::client_config;
-    use ashlar_host::Host;
     use ashlar_types::{ClusterId, NodeId};
     use ashlar_wire::Security;
     use std::path::Path;
