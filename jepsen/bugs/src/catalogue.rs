@@ -95,8 +95,8 @@ pub const CATALOGUE: &[Bug] = &[
         id: "unknown-is-refused",
         what: "a gateway says of a write whose outcome is not known that it was not applied",
         breaks: "C7",
-        faults: "pause,partition,power-some",
-        seed: Seed::Known(28),
+        faults: "lone-leader",
+        seed: Seed::Known(2),
     },
     Bug {
         id: "snapshot-without-sync",
@@ -194,7 +194,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "what was overwritten is collected while somebody still reads it",
         breaks: "D2",
         faults: "slow-reader",
-        seed: Seed::Known(4),
+        seed: Seed::Known(1),
     },
     Bug {
         id: "garbage-of-behind-the-grace",
@@ -215,7 +215,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a data node that does not answer is taken to have deleted its shards",
         breaks: "D3",
         faults: "rare-turns",
-        seed: Seed::Known(7),
+        seed: Seed::Known(1),
     },
     Bug {
         id: "collected-at-homes-alone",
@@ -264,7 +264,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a leader says of a command whose result does not come that it was not proposed",
         breaks: "C7",
         faults: "lone-leader",
-        seed: Seed::Known(1),
+        seed: Seed::Known(2),
     },
     Bug {
         id: "torn-and-never-votes-again",
@@ -313,7 +313,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a shard that its home has refused counts as stored",
         breaks: "D1",
         faults: "kill,storm",
-        seed: Seed::Known(1),
+        seed: Seed::Known(3),
     },
     Bug {
         id: "short-and-not-noted",
@@ -334,7 +334,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a lost cell is what the buffer had before",
         breaks: "D5",
         faults: "kill,slow-disk",
-        seed: Seed::Known(2),
+        seed: Seed::Known(3),
     },
     Bug {
         id: "one-id-for-two-extents",
@@ -397,7 +397,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a small shard is served without a look at its checksum",
         breaks: "D5",
         faults: "rot-all",
-        seed: Seed::Known(18),
+        seed: Seed::Known(22),
     },
     Bug {
         id: "segment-name-without-sync",
@@ -418,7 +418,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "large shards are acknowledged before they are on stable storage",
         breaks: "D1",
         faults: "power-all",
-        seed: Seed::Known(1),
+        seed: Seed::Known(5),
     },
     Bug {
         id: "log-name-without-sync",
@@ -523,7 +523,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "whoever believes to lead a range answers lists without asking a quorum",
         breaks: "C4",
         faults: "lister,partition",
-        seed: Seed::Known(1),
+        seed: Seed::Known(3),
     },
     Bug {
         id: "written-under-the-old-epoch",
@@ -656,7 +656,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a bucket of which an answer was lost is made once more under another nonce, and its maker hears that it exists",
         breaks: "C7",
         faults: "storm,partition-leader --work buckets",
-        seed: Seed::Known(3),
+        seed: Seed::Known(41),
     },
     Bug {
         id: "late-answer-hides-partition",
@@ -712,7 +712,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a read that no range answers in time says that there is no such key",
         breaks: "C2",
         faults: "lone-leader",
-        seed: Seed::Known(1),
+        seed: Seed::Known(2),
     },
     Bug {
         id: "refused-resend-has-won",
@@ -733,7 +733,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "what a command that was sent has named is abandoned at the first range of its bucket, which knows nothing of the command",
         breaks: "D2",
         faults: "hang-up,split",
-        seed: Seed::Known(22),
+        seed: Seed::Known(3),
     },
     Bug {
         id: "sent-and-not-abandoned",
@@ -761,14 +761,14 @@ pub const CATALOGUE: &[Bug] = &[
         what: "the shards of a rebuild that has failed are told to the range as rebuilt",
         breaks: "D4",
         faults: "kill,partition,read-errors --versions",
-        seed: Seed::Known(4),
+        seed: Seed::Known(9),
     },
     Bug {
         id: "directory-followed-no-more",
         what: "a node that once gets no answer about who holds which range never asks again",
         breaks: "R4",
         faults: "lose-node,move-replica,partition",
-        seed: Seed::Known(32),
+        seed: Seed::Known(55),
     },
     Bug {
         id: "loss-of-a-version-not-told",
@@ -789,7 +789,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "a node that has once lost the lead of the root lets no slot move when it leads again",
         breaks: "L1",
         faults: "lose-disk,hand-over,partition-leader",
-        seed: Seed::Known(1),
+        seed: Seed::Known(23),
     },
     Bug {
         id: "passed-over-is-gone",
@@ -803,7 +803,7 @@ pub const CATALOGUE: &[Bug] = &[
         what: "before garbage is deleted only the reads of the first gateway are waited for",
         breaks: "D2",
         faults: "slow-reader",
-        seed: Seed::Known(4),
+        seed: Seed::Known(1),
     },
     Bug {
         id: "failed-notification-skipped",
@@ -956,8 +956,8 @@ pub const CATALOGUE: &[Bug] = &[
         id: "archive-lags",
         what: "the archive collects entries for 30 s, so a recovery loses more than 10 s",
         breaks: "O3",
-        faults: "",
-        seed: Seed::Known(154),
+        faults: "split --work recovery",
+        seed: Seed::Known(2),
     },
 ];
 
