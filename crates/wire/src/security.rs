@@ -100,7 +100,8 @@ impl Authority {
 
     /// Loads a stored authority.
     pub fn load(certificate_pem: String, key: KeyPem) -> Result<Self, SecurityError> {
-        let issuer = Issuer::from_ca_cert_pem(&certificate_pem, KeyPair::from_pem(key.reveal())?)?;
+        let pair = KeyPair::try_from(&private_key(&key)?)?;
+        let issuer = Issuer::from_ca_cert_pem(&certificate_pem, pair)?;
         Ok(Self { certificate_pem, key, issuer })
     }
 
@@ -196,8 +197,10 @@ impl fmt::Debug for Security {
     }
 }
 
+/// Discards the parser's error, which can quote the key.
 fn private_key(pem: &KeyPem) -> Result<PrivateKeyDer<'static>, SecurityError> {
-    Ok(PrivateKeyDer::from_pem_slice(pem.reveal().as_bytes())?)
+    PrivateKeyDer::from_pem_slice(pem.reveal().as_bytes())
+        .map_err(|_| rcgen::Error::CouldNotParseKeyPair.into())
 }
 
 impl Security {
@@ -359,6 +362,22 @@ mod tests {
         for key in [authority.key(), &issued, &requested] {
             let key = KeyPair::from_pem(key.reveal()).expect("parses");
             assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+        }
+    }
+
+    #[test]
+    fn the_error_for_a_damaged_key_does_not_quote_it() {
+        let authority = Authority::create().expect("creates");
+        let credentials = authority.issue("node-1").expect("issues");
+        let intact = credentials.key.reveal();
+        let one_line = intact.replace('\n', " ");
+        let broken_header = intact.replacen("-----\n", "\n", 1);
+        for key in [one_line, broken_header].map(KeyPem::new) {
+            let of_authority = Authority::load(authority.certificate_pem.clone(), key.clone());
+            let of_node = Security::mutual(&Credentials { key, ..credentials.clone() });
+            for error in [of_authority.err(), of_node.err()] {
+                assert_eq!(format!("{error:?}"), "Some(Certificate(CouldNotParseKeyPair))");
+            }
         }
     }
 
