@@ -271,7 +271,11 @@ fn of_job(job: &JobInfo) -> Option<Problem> {
         let summary = format!("the migration is paused: {cause}");
         return Some(problem(Degraded, summary, "see `ashlar migrate status`"));
     }
-    let summary = format!("some data awaits {kind} and can lose {} more shards", job.margin?);
+    let margin = match job.margin? {
+        1 => "1 more shard".to_owned(),
+        shards => format!("{shards} more shards"),
+    };
+    let summary = format!("some data awaits {kind} and can lose {margin}");
     Some(problem(
         Degraded,
         summary,
