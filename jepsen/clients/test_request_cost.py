@@ -3,6 +3,7 @@
 The limits are for the development build with Rust 1.100 on x86-64. DIRECTORY keeps the profiles, for `callgrind_annotate`.
 """
 
+import operator
 import re
 import shutil
 import subprocess
@@ -16,7 +17,8 @@ from launcher import ASHLAR, SINGLE_ENV, TIMEOUT_SECONDS, Server, run
 from suite import content, equal
 
 # Profiles of each operation. Each takes two requests.
-COUNT = 50
+PROFILES_MIN, PROFILES_MAX = 15, 150
+OBJECTS = 100
 # A function that runs once per request, under both of rustc's mangling schemes. callgrind starts a new profile there.
 START = ["ashlar_s3::protocol::request::Request::parse", "<ashlar_s3::protocol::request::Request>::parse"]
 # callgrind writes the profile in this function, which a request with an invalid query reaches without passing START.
@@ -24,7 +26,7 @@ END = "ashlar_s3::protocol::response::refused"
 BODY = content("cost", 4096)
 ALLOCATOR = re.compile(r"(mi_w?(m|z|re)alloc(_aligned|_small)?|malloc|calloc|realloc)")
 # Instructions and allocations per request.
-LIMITS = {"PUT": (1_180_000, 540), "GET": (470_000, 245), "HEAD": (410_000, 215), "LIST": (2_750_000, 1180)}
+LIMITS = {"PUT": (1_180_000, 450), "GET": (470_000, 245), "HEAD": (410_000, 215), "LIST": (2_750_000, 1180)}
 
 
 class CountedServer(Server):
@@ -62,15 +64,16 @@ def parse(profile):
     return instructions, allocations
 
 
-def requests(s3):
-    def where(number):
-        return {"Bucket": "cost", "Key": f"folder/object-{number:06}"}
+def where(number):
+    return {"Bucket": "cost", "Key": f"folder/object-{number:06}"}
 
+
+def requests(s3):
     return {
-        "PUT": lambda number: s3.put_object(**where(number), Body=BODY),
-        "GET": lambda number: equal(s3.get_object(**where(number))["Body"].read(), BODY),
-        "HEAD": lambda number: equal(s3.head_object(**where(number))["ContentLength"], len(BODY)),
-        "LIST": lambda _: equal(s3.list_objects_v2(Bucket="cost", MaxKeys=100)["KeyCount"], 100),
+        "GET": lambda number: equal(s3.get_object(**where(number % OBJECTS))["Body"].read(), BODY),
+        "HEAD": lambda number: equal(s3.head_object(**where(number % OBJECTS))["ContentLength"], len(BODY)),
+        "LIST": lambda _: equal(s3.list_objects_v2(Bucket="cost", MaxKeys=OBJECTS)["KeyCount"], OBJECTS),
+        "PUT": lambda number: s3.put_object(**where(OBJECTS + number), Body=BODY),
     }
 
 
@@ -86,23 +89,31 @@ def measure(server):
     """Yields each operation with its instructions and allocations.
 
     A profile covers all threads from one request to the next. Timers and background jobs only add to it, so the result is
-    the lowest decile. Writing a profile stops the server until its timers are due, so they run during a request that is
-    not counted.
+    the minimum. Timers run every 250 ms, and on a slow machine few profiles fit between them. Sampling therefore continues
+    while the minimum exceeds the limit. Writing a profile stops the server until its timers are due, so they run during a
+    request that is not counted.
     """
     server.s3.create_bucket(Bucket="cost")
+    for number in range(OBJECTS):
+        server.s3.put_object(**where(number), Body=BODY)
     run("vgdb", f"--pid={server.process.pid}", "instrumentation", "on")
     connection = HTTPConnection(server.public, timeout=TIMEOUT_SECONDS)
     sent = []
     server.s3.meta.events.register("before-send.s3", lambda request, **_: sent.append(request))
     for name, send in requests(server.s3).items():
-        earlier = server.profiles()
-        for number in range(COUNT):
+        profiles = []
+        for number in range(PROFILES_MAX):
+            earlier = server.profiles()
             send(2 * number)
             send(2 * number + 1)
             end_profile(connection, sent[-1])
-        profiles = [parse(path.read_text()) for path in server.profiles() - earlier]
-        assert len(profiles) == COUNT, f"{len(profiles)} profiles: {END} must run once per invalid request, and not be inlined"
-        yield name, [sorted(counts)[COUNT // 10] for counts in zip(*profiles, strict=True)]
+            written = server.profiles() - earlier
+            assert len(written) == 1, f"{len(written)} profiles: {END} must run once per invalid request, and not be inlined"
+            profiles.append(parse(written.pop().read_text()))
+            lowest = [min(counts) for counts in zip(*profiles, strict=True)]
+            if len(profiles) >= PROFILES_MIN and all(map(operator.le, lowest, LIMITS[name])):
+                break
+        yield name, lowest
 
 
 def main():

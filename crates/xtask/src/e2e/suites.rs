@@ -155,7 +155,7 @@ const CLUSTER: &[Suite] = &[
     script("quotas", 30, Load(20)),
     script("replication", 60, Load(80)),
     script("replication-faults", 50, Load(90)),
-    script("request-cost", 90, Load(100)),
+    script("request-cost", 50, IdleMachine),
     script("revocation", 60, Load(70)),
     script("search", 10, Load(40)),
     script("sites", 80, Load(100)),
