@@ -4,7 +4,7 @@
 //! | Result of a try | Next step |
 //! |---|---|
 //! | response body | Done. |
-//! | body relayed by a follower, because the leader is unreachable | Done; probe the voters to detect recovery. |
+//! | body relayed by a follower, because the leader is unreachable | Done; probe the voters to detect recovery, and ask this follower first until it fails. |
 //! | redirect | Try the leader. |
 //! | stale epoch | Reload the range directory. |
 //! | the node has no root replica | Try the next node at once, and skip this one for a while. |
@@ -338,6 +338,10 @@ impl Inner {
         attempt.has_relay_failed = route.through.is_some() && !matches!(answer, Some(Ok(_)));
         if route.through.is_some() {
             attempt.relayed_to.push(route.address.clone());
+        } else if !route.unreachable.is_empty() {
+            let has_answered =
+                matches!(answer, Some(Ok(MetadataReply { result: Some(Reply::Body(_)), .. })));
+            self.directory.note_relay(id, &route.address, has_answered);
         }
         if let Some(Ok(reply)) = &answer {
             self.note_reply(range, reply, sent, attempt);
@@ -632,7 +636,13 @@ impl Inner {
             asked = std::mem::take(&mut unreachable);
         }
         unreachable.extend(attempt.refused.iter().cloned());
-        let address = asked.swap_remove(attempt.turn.checked_rem(asked.len())?);
+        // Other followers may be cut off from the leader too, and each would take a while to say so.
+        let relay = self
+            .directory
+            .relay(id)
+            .filter(|relay| !unreachable.is_empty() && asked.contains(relay));
+        let address =
+            relay.or_else(|| Some(asked.swap_remove(attempt.turn.checked_rem(asked.len())?)))?;
         Some(Route { address, unreachable, through: None })
     }
 
@@ -757,5 +767,28 @@ mod tests {
         let refreshed = Box::pin(inner.refresh_directory(began, began + patience));
         let refreshed = clock.timeout(patience * 2, refreshed).await;
         assert!(refreshed.expect("it ends").is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_that_has_relayed_is_asked_first_until_it_fails() {
+        let host = Host::real();
+        let dialer = Dialer::new(host.clone(), &Security::Plain);
+        let seeds = ["a", "b", "c", "leader"].map(String::from).to_vec();
+        let inner = Inner::new(host, dialer, ClientConfig::new(seeds, NodeId(1), 1));
+        let first_choices = || {
+            let attempts = (0..12).map(|turn| Attempt { turn, ..Attempt::new(&inner) });
+            let routes = attempts.filter_map(|attempt| inner.choose_route(None, &attempt));
+            Vec::from_iter(routes.map(|route| route.address).collect::<BTreeSet<_>>())
+        };
+        inner.directory.note_relay(RangeId::ROOT, "b", true);
+        assert_eq!(first_choices(), ["a", "b", "c", "leader"], "no relay is needed");
+        inner.probes.begin("leader", inner.host.clock.now());
+        inner.host.clock.sleep(ANSWER_WITHIN).await;
+        inner.directory.note_relay(RangeId::ROOT, "c", false);
+        assert_eq!(first_choices(), ["b"]);
+        inner.directory.note_relay(RangeId::ROOT, "b", false);
+        assert_eq!(first_choices(), ["a", "b", "c"]);
+        inner.directory.note_relay(RangeId::ROOT, "leader", true);
+        assert_eq!(first_choices(), ["a", "b", "c"], "the last relay is unreachable");
     }
 }

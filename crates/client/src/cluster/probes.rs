@@ -1,10 +1,11 @@
 //! Finds out in the background which metadata nodes are unreachable, so that requests need not time out on each in turn.
 //!
-//! Nodes are probed only while a call is slow or is being relayed, or a shard write stalls. The result affects only where a call is sent.
+//! Nodes are probed only while a call is slow or is being relayed, or a shard write stalls. The result affects only which
+//! nodes a call or a read asks first.
 
 use super::inner::Inner;
 use ashlar_host::Monotonic;
-use ashlar_types::Role;
+use ashlar_types::{ClusterMap, DiskId, Role};
 use ashlar_wire::Class;
 use ashlar_wire::proto::VersionsRequest;
 use ashlar_wire::proto::metadata_client::MetadataClient;
@@ -32,7 +33,7 @@ struct Probe {
 
 impl Probes {
     /// Records a new probe, or returns `false` if the last one is too recent.
-    fn begin(&self, address: &str, now: Monotonic) -> bool {
+    pub(crate) fn begin(&self, address: &str, now: Monotonic) -> bool {
         let mut probes = self.0.lock();
         if probes.get(address).is_some_and(|last| now - last.sent < INTERVAL) {
             return false;
@@ -69,6 +70,12 @@ impl Probes {
 }
 
 impl Inner {
+    /// Whether the disk's node has missed a recent probe. Pings take seconds longer to show that.
+    pub(crate) fn is_on_unreachable_node(&self, map: &ClusterMap, disk: DiskId) -> bool {
+        let now = self.host.clock.now();
+        map.node_of(disk).is_some_and(|node| self.probes.is_unreachable(&node.address, now))
+    }
+
     pub(crate) fn probe_metadata_nodes(&self) {
         let map = self.map.load();
         let nodes = map.nodes.values().filter(|node| node.roles.contains(&Role::Meta));

@@ -210,13 +210,15 @@ impl StripeStream {
     /// The shards that could be read besides `asked`, the best first.
     fn spares(&self, asked: SlotSet) -> Vec<ShardStream> {
         let inner = &self.inner;
-        let local = local_copy(&inner.map.load(), &self.extent, inner.config.node);
+        let map = inner.map.load();
+        let local = local_copy(&map, &self.extent, inner.config.node);
         let slots = self.extent.profile.slots().filter(|&slot| !asked.contains(slot));
         let mut spares: Vec<_> =
             slots.filter_map(|slot| self.shard(slot, self.stripes.end)).collect();
         spares.sort_by_cached_key(|shard| {
             (
                 self.late.contains(shard.slot),
+                inner.is_on_unreachable_node(&map, shard.disk()),
                 inner.health.is_slow(shard.disk()),
                 Some(shard.slot) != local,
             )
@@ -290,5 +292,21 @@ impl StripeStream {
             cells[usize::from(slot.0)] = Some(Frames::from([buffer.freeze()]));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data::window::geometry;
+    use crate::data::window::tests::client_and_extent;
+
+    #[tokio::test(start_paused = true)]
+    async fn shards_on_unreachable_nodes_are_asked_last() {
+        let (inner, extent) = client_and_extent(&[0, 2]).await;
+        let geometry = geometry(&extent).unwrap();
+        let stream = StripeStream::new(inner, Arc::new(extent), geometry, 0..4);
+        let order = Vec::from_iter(stream.spares(SlotSet::EMPTY).iter().map(|shard| shard.slot.0));
+        assert_eq!(order, [1, 3, 4, 5, 0, 2]);
     }
 }

@@ -207,7 +207,7 @@ impl<'a> Window<'a> {
         let started = self.inner.host.clock.now();
         let usual = self.inner.hedge_after();
         let stalled = stalled_after(usual);
-        let mut alarm = self.inner.host.clock.sleep(usual);
+        let mut alarm = self.inner.host.clock.sleep(self.first_hedge_after(usual));
         let waits = [stalled, SLOW_MAX.saturating_sub(stalled), SLOW_MAX];
         let mut waits = waits.into_iter().enumerate();
         loop {
@@ -246,6 +246,16 @@ impl<'a> Window<'a> {
                 }
             }
         }
+    }
+
+    /// A shard on an unreachable node is hedged early. It is not skipped, because overloaded nodes also miss probes, and only
+    /// the hedge budget limits the extra reads.
+    fn first_hedge_after(&self, usual: Duration) -> Duration {
+        let minimum = self.inner.config.hedge_after_min;
+        if usual > minimum && self.pending().iter().any(|slot| self.is_unreachable(slot)) {
+            return minimum;
+        }
+        usual
     }
 
     /// Whether the pending shards and the next spare are all on busy disks, so that a hedge would only add load.
@@ -296,6 +306,12 @@ impl<'a> Window<'a> {
         self.disks(slot).next().filter(|disk| self.inner.health.is_slow(*disk))
     }
 
+    fn is_unreachable(&self, slot: Slot) -> bool {
+        self.disks(slot)
+            .next()
+            .is_some_and(|disk| self.inner.is_on_unreachable_node(&self.map, disk))
+    }
+
     fn home(&self, slot: Slot, first: bool) -> Option<Vec<Home>> {
         if self.extent.missing.contains(slot) {
             return None;
@@ -331,7 +347,7 @@ impl<'a> Window<'a> {
         self.fetches.push(fetching.boxed());
     }
 
-    /// Requests the band from as many further slots as decoding needs, the slow ones last.
+    /// Requests the band from as many further slots as decoding needs, the slow and unreachable ones last.
     fn fetch_bands(&mut self, first: bool) {
         let expected = |slot: &Slot| !self.failed.contains(*slot) && !self.slow.contains(*slot);
         let answered = self.slow.iter().filter(|slot| self.has_band(*slot)).count();
@@ -340,8 +356,11 @@ impl<'a> Window<'a> {
         if lacking == 0 {
             return;
         }
-        let is_late =
-            |slot: &Slot| self.slow.contains(*slot) || (first && self.slow_disk(*slot).is_some());
+        let is_late = |&slot: &Slot| {
+            self.slow.contains(slot)
+                || (first && self.slow_disk(slot).is_some())
+                || self.is_unreachable(slot)
+        };
         let (late, well): (Vec<Slot>, Vec<Slot>) = self.extent.profile.slots().partition(is_late);
         for slot in well.into_iter().chain(late) {
             let useless = self.failed.contains(slot) || self.band_asked.contains(slot);
@@ -458,5 +477,72 @@ impl<'a> Window<'a> {
         }
         debug_assert_eq!(self.geometry.profile(), self.extent.profile);
         content
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::ClientConfig;
+    use ashlar_host::Host;
+    use ashlar_types::{
+        Disk, DiskState, Epoch, ExtentId, Node, Ownership, PgId, PlacementGroup, Profile, SessionId,
+    };
+    use ashlar_wire::{Dialer, Security};
+
+    /// A client and a 4+2 extent with one shard on each of six nodes. The nodes of the `unreachable` slots have missed a probe.
+    pub(in crate::data) async fn client_and_extent(unreachable: &[u8]) -> (Arc<Inner>, Extent) {
+        let host = Host::real();
+        let dialer = Dialer::new(host.clone(), &Security::Plain);
+        let inner = Inner::new(host, dialer, ClientConfig::new(vec![], NodeId(9), 1));
+        let (mut map, mut homes) = (ClusterMap::default(), Vec::new());
+        for slot in 0..6_u8 {
+            let (node, disk) = (NodeId(slot.into()), DiskId(slot.into()));
+            let (name, zone, address) = (String::new(), String::new(), format!("node-{slot}"));
+            if unreachable.contains(&slot) {
+                inner.probes.begin(&address, inner.host.clock.now());
+            }
+            let (roles, incarnation, state) = (Vec::new(), 1, DiskState::Healthy);
+            map.nodes.insert(node, Node { id: node, name, zone, address, roles, incarnation });
+            map.disks.insert(disk, Disk { id: disk, node, capacity_bytes: 1, incarnation, state });
+            homes.push(disk);
+        }
+        let (pg, profile) = (PgId(1), Profile::RS_4_2);
+        let group =
+            PlacementGroup { id: pg, profile, epoch: Epoch(1), homes, moving: None, open: true };
+        map.groups.insert(pg, group);
+        inner.map.store(Arc::new(map));
+        inner.host.clock.sleep(Duration::from_millis(300)).await;
+        let extent = Extent {
+            id: ExtentId { session: SessionId(1), counter: 1 },
+            pg,
+            profile,
+            cell_bytes: 64 << 10,
+            length: 1 << 20,
+            missing: SlotSet::EMPTY,
+            ownership: Ownership::Owned,
+            crc64: 0,
+        };
+        (inner, extent)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_shard_on_an_unreachable_node_is_hedged_early() {
+        let (inner, extent) = client_and_extent(&[1]).await;
+        let usual = Duration::from_millis(200);
+        let first_hedge = |cell: u64| {
+            let (layout, from) = ((&extent, geometry(&extent).unwrap()), cell * (64 << 10));
+            Window::new(inner.clone(), layout, from, from + 100).first_hedge_after(usual)
+        };
+        assert_eq!([0, 1].map(first_hedge), [usual, inner.config.hedge_after_min]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lost_shard_is_decoded_from_reachable_nodes() {
+        let (inner, extent) = client_and_extent(&[2]).await;
+        let mut window = Window::new(inner, (&extent, geometry(&extent).unwrap()), 0, 100);
+        window.failed.insert(Slot(0));
+        window.fetch_bands(true);
+        assert_eq!(Vec::from_iter(window.band_asked.iter()), [1, 3, 4, 5].map(Slot));
     }
 }

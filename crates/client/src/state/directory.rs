@@ -20,6 +20,8 @@ const NO_ROOT_VALID_FOR: Duration = Duration::from_secs(2);
 pub(crate) struct Directory {
     ranges: Mutex<BTreeMap<KeyPoint, Arc<RangeDescriptor>>>,
     leaders: Mutex<BTreeMap<RangeId, NodeId>>,
+    /// The address that last answered a call for each range while another voter was unreachable.
+    relays: Mutex<BTreeMap<RangeId, String>>,
     /// Addresses, learnt from redirects, of leaders that may be missing from the cluster map.
     addresses: Mutex<BTreeMap<NodeId, String>>,
     /// When each address last reported that it has no root replica.
@@ -61,6 +63,20 @@ impl Directory {
             Some(node) => leaders.insert(range, node),
             None => leaders.remove(&range),
         };
+    }
+
+    pub(crate) fn relay(&self, range: RangeId) -> Option<String> {
+        self.relays.lock().get(&range).cloned()
+    }
+
+    /// Records the result of a try that asked `address` to relay if necessary.
+    pub(crate) fn note_relay(&self, range: RangeId, address: &str, has_answered: bool) {
+        let mut relays = self.relays.lock();
+        if has_answered {
+            relays.insert(range, address.to_owned());
+        } else if relays.get(&range).is_some_and(|relay| relay == address) {
+            relays.remove(&range);
+        }
     }
 
     /// The address of a leader, as learnt from a redirect.
