@@ -339,9 +339,9 @@ impl Inner {
         if route.through.is_some() {
             attempt.relayed_to.push(route.address.clone());
         } else if !route.unreachable.is_empty() {
-            let has_answered =
-                matches!(answer, Some(Ok(MetadataReply { result: Some(Reply::Body(_)), .. })));
-            self.directory.note_relay(id, &route.address, has_answered);
+            let has_relayed = matches!(&answer, Some(Ok(reply))
+                if matches!(reply.result, Some(Reply::Body(_))) && !reply.leader_address.is_empty());
+            self.directory.note_relay(id, &route.address, has_relayed);
         }
         if let Some(Ok(reply)) = &answer {
             self.note_reply(range, reply, sent, attempt);

@@ -198,10 +198,10 @@ impl StripeStream {
             let probes = probes.map(|shard| self.read(shard)).collect();
             self.inner.finish_overtaken(probes, self.extent.stored_cell_bytes().into());
         } else if let Some(index) = self.shards.iter().position(is_slow)
-            && self
-                .spares(self.open_slots())
-                .first()
-                .is_some_and(|spare| !is_slow(spare) && !self.late.contains(spare.slot))
+            && let Some(spare) = self.spares(self.open_slots()).first()
+            && !is_slow(spare)
+            && !self.late.contains(spare.slot)
+            && !self.inner.is_on_unreachable_node(&self.inner.map.load(), spare.disk())
         {
             self.shards.swap_remove(index);
         }
@@ -300,6 +300,7 @@ mod tests {
     use super::*;
     use crate::data::window::geometry;
     use crate::data::window::tests::client_and_extent;
+    use ashlar_types::DiskId;
 
     #[tokio::test(start_paused = true)]
     async fn shards_on_unreachable_nodes_are_asked_last() {
@@ -308,5 +309,21 @@ mod tests {
         let stream = StripeStream::new(inner, Arc::new(extent), geometry, 0..4);
         let order = Vec::from_iter(stream.spares(SlotSet::EMPTY).iter().map(|shard| shard.slot.0));
         assert_eq!(order, [1, 3, 4, 5, 0, 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_shard_is_closed_only_for_a_reachable_one() {
+        for (unreachable, open) in [(&[4][..], 3), (&[4, 5], 4)] {
+            let (inner, extent) = client_and_extent(unreachable).await;
+            for (disk, ms) in [(0, 500), (1, 1), (2, 1)].repeat(100) {
+                inner.health.read_took(DiskId(disk), Duration::from_millis(ms));
+            }
+            inner.health.compare_reads();
+            let geometry = geometry(&extent).unwrap();
+            let mut stream = StripeStream::new(inner, Arc::new(extent), geometry, 0..4);
+            stream.shards = (0..4).filter_map(|slot| stream.shard(Slot(slot), 4)).collect();
+            stream.avoid_slow_disks();
+            assert_eq!(stream.shards.len(), open);
+        }
     }
 }

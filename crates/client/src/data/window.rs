@@ -148,8 +148,8 @@ struct Window<'a> {
     failed: SlotSet,
     /// Slots that were asked for the whole band.
     band_asked: SlotSet,
-    /// Slots that are no longer counted on: wanted ones on slow disks, and all that were pending
-    /// when hedging began.
+    /// Slots that are no longer counted on: wanted ones on slow disks or unreachable nodes, and all
+    /// that were pending when hedging began.
     slow: SlotSet,
     direct: BTreeMap<Slot, Frames>,
     /// Bands that were requested only for decoding.
@@ -207,7 +207,8 @@ impl<'a> Window<'a> {
         let started = self.inner.host.clock.now();
         let usual = self.inner.hedge_after();
         let stalled = stalled_after(usual);
-        let mut alarm = self.inner.host.clock.sleep(self.first_hedge_after(usual));
+        self.hedge_unreachable(usual);
+        let mut alarm = self.inner.host.clock.sleep(usual);
         let waits = [stalled, SLOW_MAX.saturating_sub(stalled), SLOW_MAX];
         let mut waits = waits.into_iter().enumerate();
         loop {
@@ -248,14 +249,18 @@ impl<'a> Window<'a> {
         }
     }
 
-    /// A shard on an unreachable node is hedged early. It is not skipped, because overloaded nodes also miss probes, and only
-    /// the hedge budget limits the extra reads.
-    fn first_hedge_after(&self, usual: Duration) -> Duration {
-        let minimum = self.inner.config.hedge_after_min;
-        if usual > minimum && self.pending().iter().any(|slot| self.is_unreachable(slot)) {
-            return minimum;
+    /// Hedges the shards on unreachable nodes at once, if the `usual` delay is long. This needs budget, because overloaded nodes
+    /// also miss probes.
+    fn hedge_unreachable(&mut self, usual: Duration) {
+        if usual <= self.inner.config.hedge_after_min {
+            return;
         }
-        usual
+        let is_affected = |&slot: &Slot| !self.slow.contains(slot) && self.is_unreachable(slot);
+        let affected: SlotSet = self.pending().iter().filter(is_affected).collect();
+        if !affected.is_empty() && self.inner.hedges.allow() {
+            metrics::counter!("ashlar_client_hedged_reads_total").increment(1);
+            self.slow = self.slow.iter().chain(affected.iter()).collect();
+        }
     }
 
     /// Whether the pending shards and the next spare are all on busy disks, so that a hedge would only add load.
@@ -347,7 +352,7 @@ impl<'a> Window<'a> {
         self.fetches.push(fetching.boxed());
     }
 
-    /// Requests the band from as many further slots as decoding needs, the slow and unreachable ones last.
+    /// Requests the band from as many further slots as decoding needs, the slow ones last.
     fn fetch_bands(&mut self, first: bool) {
         let expected = |slot: &Slot| !self.failed.contains(*slot) && !self.slow.contains(*slot);
         let answered = self.slow.iter().filter(|slot| self.has_band(*slot)).count();
@@ -356,13 +361,11 @@ impl<'a> Window<'a> {
         if lacking == 0 {
             return;
         }
-        let is_late = |&slot: &Slot| {
-            self.slow.contains(slot)
-                || (first && self.slow_disk(slot).is_some())
-                || self.is_unreachable(slot)
-        };
-        let (late, well): (Vec<Slot>, Vec<Slot>) = self.extent.profile.slots().partition(is_late);
-        for slot in well.into_iter().chain(late) {
+        let is_late =
+            |slot: Slot| self.slow.contains(slot) || (first && self.slow_disk(slot).is_some());
+        let mut slots = Vec::from_iter(self.extent.profile.slots());
+        slots.sort_by_cached_key(|&slot| (is_late(slot), self.is_unreachable(slot)));
+        for slot in slots {
             let useless = self.failed.contains(slot) || self.band_asked.contains(slot);
             if lacking == 0 || useless {
                 continue;
@@ -527,14 +530,23 @@ pub(super) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_shard_on_an_unreachable_node_is_hedged_early() {
-        let (inner, extent) = client_and_extent(&[1]).await;
-        let usual = Duration::from_millis(200);
-        let first_hedge = |cell: u64| {
-            let (layout, from) = ((&extent, geometry(&extent).unwrap()), cell * (64 << 10));
-            Window::new(inner.clone(), layout, from, from + 100).first_hedge_after(usual)
+    async fn a_shard_on_an_unreachable_node_is_hedged_at_once_within_the_budget() {
+        let (inner, extent) = client_and_extent(&[0]).await;
+        // The end of one cell and the start of the next.
+        let start = |cell: u64| {
+            let (layout, end) = ((&extent, geometry(&extent).unwrap()), (cell + 1) * (64 << 10));
+            let mut window = Window::new(inner.clone(), layout, end - 100, end + 100);
+            window.start(true);
+            window.hedge_unreachable(Duration::from_millis(200));
+            window
         };
-        assert_eq!([0, 1].map(first_hedge), [usual, inner.config.hedge_after_min]);
+        assert!(start(1).slow.is_empty());
+        let mut window = start(0);
+        assert_eq!(Vec::from_iter(window.slow.iter()), [Slot(0)]);
+        window.fetch_bands(true);
+        assert_eq!(Vec::from_iter(window.band_asked.iter()), [1, 2, 3, 4].map(Slot));
+        while inner.hedges.allow() {}
+        assert!(start(0).slow.is_empty());
     }
 
     #[tokio::test(start_paused = true)]

@@ -20,7 +20,7 @@ const NO_ROOT_VALID_FOR: Duration = Duration::from_secs(2);
 pub(crate) struct Directory {
     ranges: Mutex<BTreeMap<KeyPoint, Arc<RangeDescriptor>>>,
     leaders: Mutex<BTreeMap<RangeId, NodeId>>,
-    /// The address that last answered a call for each range while another voter was unreachable.
+    /// The address of the follower that last relayed a call to each range's leader.
     relays: Mutex<BTreeMap<RangeId, String>>,
     /// Addresses, learnt from redirects, of leaders that may be missing from the cluster map.
     addresses: Mutex<BTreeMap<NodeId, String>>,
@@ -70,9 +70,9 @@ impl Directory {
     }
 
     /// Records the result of a try that asked `address` to relay if necessary.
-    pub(crate) fn note_relay(&self, range: RangeId, address: &str, has_answered: bool) {
+    pub(crate) fn note_relay(&self, range: RangeId, address: &str, has_relayed: bool) {
         let mut relays = self.relays.lock();
-        if has_answered {
+        if has_relayed {
             relays.insert(range, address.to_owned());
         } else if relays.get(&range).is_some_and(|relay| relay == address) {
             relays.remove(&range);
