@@ -5,6 +5,7 @@
 //! member's directory.
 
 mod client;
+mod confirmed_overview;
 pub mod detach;
 pub mod disk_add;
 pub mod disk_replace;

@@ -5,6 +5,7 @@
 //! The request is idempotent: a known disk is left unchanged, and one whose registration was lost
 //! is registered again (C7).
 
+use crate::operator::confirmed_overview::confirmed_overview;
 use crate::operator::{Member, Overview};
 use anyhow::{Context, Result, bail};
 use ashlar_host::DiskUsage;
@@ -52,7 +53,7 @@ pub async fn add(
     directory: &str,
     dry_run: bool,
 ) -> Result<Addition> {
-    let overview = member.overview().await?;
+    let overview = confirmed_overview(|| member.overview()).await?;
     let nodes = &overview.map.nodes;
     let known =
         nodes.get(&node).with_context(|| format!("{node} is no longer a member of the cluster"))?;

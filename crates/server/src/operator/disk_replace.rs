@@ -2,6 +2,7 @@
 //! old one is drained if its node serves it, or else declared dead. Everything is validated before
 //! the first change, and the request is idempotent (C7).
 
+use crate::operator::confirmed_overview::confirmed_overview;
 use crate::operator::disk_add::Standing;
 use crate::operator::node_removal::{needed_dead_disk, until_over};
 use crate::operator::replacement_space::shortage;
@@ -71,7 +72,7 @@ pub async fn foresee(member: &Member, old: DiskId, directory: &str) -> Result<Re
     let overview = member.overview().await?;
     // This comes first, because it makes the node notice a disk that was wiped a moment ago.
     let offer = member.beside(&found(&overview, old)?.1.address).offered_disk(directory).await;
-    let overview = member.overview().await?;
+    let overview = confirmed_overview(|| member.overview()).await?;
     let (disk, node) = found(&overview, old)?;
     // Otherwise a disk would be declared dead because its node restarts.
     let is_opening = |answer| status_of(answer, old).is_some_and(|status| status.opening);
