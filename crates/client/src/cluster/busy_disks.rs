@@ -35,7 +35,7 @@ struct Report {
 }
 
 impl BusyDisks {
-    pub(super) fn record(&self, reply: &tonic::Response<PingReply>, now: Monotonic) {
+    pub(crate) fn record(&self, reply: &tonic::Response<PingReply>, now: Monotonic) {
         let disks = ashlar_wire::busy_disks::read(reply.metadata());
         let stalled = ashlar_wire::busy_disks::read_stalled(reply.metadata());
         let report = Report { disks, stalled, received: now, next_refresh: now + REFRESH_INTERVAL };

@@ -257,7 +257,8 @@ impl<'a> Window<'a> {
         }
         let is_affected = |&slot: &Slot| !self.slow.contains(slot) && self.is_unreachable(slot);
         let affected: SlotSet = self.pending().iter().filter(is_affected).collect();
-        if !affected.is_empty() && self.inner.hedges.allow() {
+        if !affected.is_empty() && !self.is_overloaded(Duration::ZERO) && self.inner.hedges.allow()
+        {
             metrics::counter!("ashlar_client_hedged_reads_total").increment(1);
             self.slow = self.slow.iter().chain(affected.iter()).collect();
         }
@@ -491,6 +492,7 @@ pub(super) mod tests {
     use ashlar_types::{
         Disk, DiskState, Epoch, ExtentId, Node, Ownership, PgId, PlacementGroup, Profile, SessionId,
     };
+    use ashlar_wire::proto::PingReply;
     use ashlar_wire::{Dialer, Security};
 
     /// A client and a 4+2 extent with one shard on each of six nodes. The nodes of the `unreachable` slots have missed a probe.
@@ -547,6 +549,22 @@ pub(super) mod tests {
         assert_eq!(Vec::from_iter(window.band_asked.iter()), [1, 2, 3, 4].map(Slot));
         while inner.hedges.allow() {}
         assert!(start(0).slow.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_missed_probe_causes_no_hedge_while_all_disks_are_busy() {
+        for (busy_nodes, is_hedged) in [(1, true), (6, false)] {
+            let (inner, extent) = client_and_extent(&[0]).await;
+            for node in 0..busy_nodes {
+                let mut reply = tonic::Response::new(PingReply { node, ..PingReply::default() });
+                ashlar_wire::busy_disks::write(reply.metadata_mut(), [DiskId(node.into())]);
+                inner.busy_disks.record(&reply, inner.host.clock.now());
+            }
+            let mut window = Window::new(inner, (&extent, geometry(&extent).unwrap()), 0, 100);
+            window.start(true);
+            window.hedge_unreachable(Duration::from_millis(200));
+            assert_eq!(window.slow.contains(Slot(0)), is_hedged, "{busy_nodes} busy");
+        }
     }
 
     #[tokio::test(start_paused = true)]
