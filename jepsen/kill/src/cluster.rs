@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use ashlar_load::demo::{Demo, Node};
 use ashlar_load::launcher::{self, signal, wait_for_exit};
-use ashlar_load::{Call, Client, process};
+use ashlar_load::{Call, Client, Credentials};
 use procfs::process::Process;
 use rustix::process::Signal;
 use std::path::PathBuf;
@@ -28,7 +28,8 @@ pub(crate) struct Ground {
 }
 
 impl Ground {
-    fn data(&self) -> PathBuf {
+    /// The directory of the nodes' files.
+    pub(crate) fn data(&self) -> PathBuf {
         self.dir.join("data")
     }
 
@@ -67,6 +68,11 @@ impl Cluster {
     /// A client of all gateways.
     pub(crate) fn client(&self) -> Client {
         Client::new(&self.demo.endpoints, self.demo.credentials())
+    }
+
+    /// The root key.
+    pub(crate) fn credentials(&self) -> Credentials {
+        self.demo.credentials()
     }
 
     /// All nodes, as they were last known.
@@ -275,28 +281,6 @@ fn sum_of(text: &str, name: &str) -> f64 {
         .filter(|rest| rest.starts_with(['{', ' ']))
         .filter_map(|rest| rest.rsplit(' ').next());
     values.filter_map(|value| value.parse::<f64>().ok()).sum()
-}
-
-/// Follows a process's resident memory while something runs; says by how many bytes it grew at most.
-pub(crate) async fn growth_of(
-    pids: &[u32],
-    work: impl Future<Output = Result<()>>,
-) -> Result<Vec<u64>> {
-    let resident = |pid: &u32| process::resident_bytes(*pid).unwrap_or(0);
-    let before: Vec<u64> = pids.iter().map(resident).collect();
-    let mut highest = before.clone();
-    tokio::pin!(work);
-    loop {
-        tokio::select! {
-            biased;
-            done = &mut work => break done?,
-            () = tokio::time::sleep(Duration::from_millis(20)) => {}
-        }
-        for (high, pid) in highest.iter_mut().zip(pids) {
-            *high = (*high).max(resident(pid));
-        }
-    }
-    Ok(highest.iter().zip(&before).map(|(high, before)| high - before).collect())
 }
 
 #[cfg(test)]

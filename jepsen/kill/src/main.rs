@@ -9,6 +9,7 @@
 
 mod cluster;
 mod example;
+mod memory;
 mod scenarios;
 
 use anyhow::{Context, Result, bail};
@@ -30,7 +31,7 @@ struct Args {
     /// Where clusters, logs and histories lie; those of failed scenarios stay.
     #[arg(long, default_value = "target/jepsen")]
     dir: PathBuf,
-    /// The first of two ports for the gateways.
+    /// The first of five consecutive ports for the gateways.
     #[arg(long, default_value_t = 9300)]
     port: u16,
     /// Only these scenarios.

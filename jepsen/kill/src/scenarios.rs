@@ -1,12 +1,12 @@
 //! The scenarios: each is a short story with a judgement at its end.
 
-use crate::cluster::{Cluster, Ground, growth_of};
+use crate::cluster::{Cluster, Ground};
 use crate::example::the_example_cluster_starts;
+use crate::memory::a_gigabyte_costs_no_memory;
 use anyhow::{Context, Result, bail, ensure};
-use ashlar_load::{Call, Client, Content, Outcome, Payload, Verifier};
+use ashlar_load::Outcome;
 use ashlar_record::{BUCKET, Recorder, Workload};
 use futures::future::{BoxFuture, join_all};
-use http::Method;
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -406,47 +406,6 @@ fn rot(dir: &Path) -> Result<usize> {
         }
     }
     Ok(rotten)
-}
-
-/// One GiB in and out through each gateway: neither grows by more than 64 MiB (S5).
-async fn a_gigabyte_costs_no_memory(ground: &Ground) -> Result<String> {
-    const GIB: u64 = 1 << 30;
-    const GROWTH_MAX: u64 = 64 << 20;
-    let cluster = Cluster::start(ground).await?;
-    let client = cluster.client();
-    client.create_bucket(BUCKET).await?;
-    let gateways = cluster.names(|node| node.roles.iter().any(|role| role == "gateway"));
-    let pids: Vec<u32> = gateways
-        .iter()
-        .map(|name| cluster.node(name).map(|node| node.pid))
-        .collect::<Result<_>>()?;
-    let content = Content::of_key("gigabyte", 1, GIB);
-    let growth = growth_of(&pids, async {
-        for gateway in 0..pids.len() {
-            put_and_get(&client, content, gateway, (gateway + 1) % pids.len()).await?;
-        }
-        Ok(())
-    })
-    .await?;
-    let mib: Vec<String> = growth.iter().map(|bytes| format!("{} MiB", bytes >> 20)).collect();
-    ensure!(
-        growth.iter().all(|bytes| *bytes <= GROWTH_MAX),
-        "the gateways grew by {}",
-        mib.join(" and ")
-    );
-    Ok(format!("the gateways grew by {}", mib.join(" and ")))
-}
-
-async fn put_and_get(client: &Client, content: Content, into: usize, from: usize) -> Result<()> {
-    let patience = Duration::from_secs(90);
-    let put = Call::new(Method::PUT, BUCKET, "gigabyte")
-        .payload(Payload::Content(content))
-        .through(into)
-        .within(patience);
-    client.expect(put).await.context("writing a GiB")?;
-    let get = Call::new(Method::GET, BUCKET, "gigabyte").through(from).within(patience);
-    client.verify(get, Verifier::whole(content)).await.context("reading a GiB")?;
-    Ok(())
 }
 
 /// Attempts of a client that knows two gateways, one of which may be down: as many as it takes to meet the other.
