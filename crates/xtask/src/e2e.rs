@@ -166,7 +166,7 @@ mod tests {
     fn a_suite_is_selected_once_by_its_name_or_its_group() {
         assert_eq!(
             selected(&["chaos", "boto", "deep-faults"]).unwrap(),
-            ["boto", "powercut", "chaos"]
+            ["boto", "powercut", "kill-long", "chaos"]
         );
         let error = selected(&["boto", "bot"]).unwrap_err().to_string();
         assert!(error.starts_with("unknown suite or group \"bot\""), "{error}");

@@ -175,10 +175,7 @@ pub(crate) fn run(args: SimArgs) -> Result<()> {
         return known_failures::check(program);
     }
     if let Some(word) = &args.scenarios {
-        let mut jobs = scenarios::load()?;
-        jobs.retain(|job| job.name.contains(word));
-        ensure!(!jobs.is_empty(), "no scenario has {word} in its name");
-        return judge(&run_jobs(program, &jobs, Length::Whole)?);
+        return run_scenarios(program, word);
     }
     let seeds = match args.seed {
         Some(seed) => vec![seed],
@@ -195,6 +192,14 @@ pub(crate) fn run(args: SimArgs) -> Result<()> {
         }
     }
     judge(&found)
+}
+
+/// Runs the scenarios of all tiers whose name contains `word`.
+pub(crate) fn run_scenarios(program: Program, word: &str) -> Result<()> {
+    let mut jobs = scenarios::all()?;
+    jobs.retain(|job| job.name.contains(word));
+    ensure!(!jobs.is_empty(), "no scenario has {word} in its name");
+    judge(&run_jobs(program, &jobs, Length::Whole)?)
 }
 
 /// How many scenarios the quick tier runs.
@@ -218,10 +223,10 @@ impl Simulation {
         Ok(quick)
     }
 
-    /// All scenarios and known failures.
+    /// The scenarios of the cluster tier, and the known failures.
     pub(crate) fn regressions() -> Result<Self> {
         Ok(Self {
-            jobs: scenarios::load()?,
+            jobs: scenarios::of_cluster_tier()?,
             sweep: Sweep::default(),
             failures: String::new(),
             checks_itself: true,

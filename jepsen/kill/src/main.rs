@@ -15,7 +15,7 @@ mod scenarios;
 use anyhow::{Context, Result, bail};
 use clap::Parser;
 use cluster::Ground;
-use scenarios::SCENARIOS;
+use scenarios::{LONG_SCENARIOS, SCENARIOS};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -34,6 +34,9 @@ struct Args {
     /// The first of five consecutive ports for the gateways.
     #[arg(long, default_value_t = 9300)]
     port: u16,
+    /// Skip the long scenarios, as CI does.
+    #[arg(long, conflicts_with = "scenario")]
+    short: bool,
     /// Only these scenarios.
     scenario: Vec<String>,
 }
@@ -55,6 +58,7 @@ async fn main() -> Result<()> {
     for scenario in SCENARIOS
         .iter()
         .filter(|s| args.scenario.is_empty() || args.scenario.iter().any(|name| name == s.name))
+        .filter(|scenario| !(args.short && LONG_SCENARIOS.contains(&scenario.name)))
     {
         let ground =
             Ground { binary: binary.clone(), dir: args.dir.join(scenario.name), port: args.port };

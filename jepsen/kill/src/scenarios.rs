@@ -62,6 +62,14 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     },
 ];
 
+/// These repeat their fault for each node or zone.
+pub(crate) const LONG_SCENARIOS: [&str; 4] = [
+    "any-one-node-may-die",
+    "a-zone-may-die",
+    "a-paused-leader-serves-nothing-stale",
+    "ranges-split-while-voters-die",
+];
+
 /// How long clients work before, during and after a fault.
 const A_WHILE: Duration = Duration::from_secs(2);
 /// First goal of the contract for a write gap when the node led.

@@ -5,7 +5,6 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests: where they fail, the test fails")]
 
 mod audit;
-mod backup;
 mod common;
 mod deletions;
 mod disks;
@@ -13,23 +12,24 @@ mod flips;
 mod garbage;
 mod images;
 mod imports;
-mod jobs;
 mod joining;
-mod moves;
 mod power_cut;
-mod profiles;
 mod recode;
 mod repair;
-mod replicas;
 mod scrub;
 mod settings;
 mod single;
-mod splits;
 mod syncs;
 mod upgrade;
 
 mod deep {
+    mod backup;
+    mod jobs;
     mod long_day;
+    mod moves;
+    mod profiles;
+    mod replicas;
+    mod splits;
 }
 
 /// With the system's allocator a tenth of the longest of these tests is spent in it.

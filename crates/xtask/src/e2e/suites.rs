@@ -105,6 +105,7 @@ pub(super) const GROUPS: &[Group] = &[
                 120,
                 IdleMachine,
             ),
+            harness("kill-long", "ashlar-kill", 350, IdleMachine),
             harness("chaos", "ashlar-chaos smoke --seed 1", 300, HostNetwork),
         ],
     ),
@@ -132,7 +133,7 @@ const CLUSTER: &[Suite] = &[
     on_demo("cli", "cli.py", 30),
     // Last, because it verifies the metadata that the others have written, and adds a disk.
     on_demo("commands", "commands.py", 30),
-    harness("kill", "ashlar-kill", 300, IdleMachine),
+    harness("kill", "ashlar-kill --short", 130, IdleMachine),
     operator("operator", "--scripted --seeds 3,73,93,120", 13, 150, Load(25)),
     script("access-logs", 10, Load(30)),
     // Expects a healthy status right after a write; a slow disk or node would degrade it.

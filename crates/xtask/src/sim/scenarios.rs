@@ -1,12 +1,22 @@
-//! Reads the named runs that CI repeats.
+//! Reads the named runs that the test tiers repeat.
 
 use super::Job;
 use anyhow::{Context as _, Result, ensure};
 
 const FILE: &str = "jepsen/sim/scenarios.txt";
+const DEEP_FILE: &str = "jepsen/sim/scenarios-deep.txt";
 
-pub(super) fn load() -> Result<Vec<Job>> {
-    parse(&std::fs::read_to_string(FILE).context(FILE)?).context(FILE)
+pub(super) fn of_cluster_tier() -> Result<Vec<Job>> {
+    load(&[FILE])
+}
+
+pub(super) fn all() -> Result<Vec<Job>> {
+    load(&[FILE, DEEP_FILE])
+}
+
+fn load(files: &[&str]) -> Result<Vec<Job>> {
+    let texts = files.iter().map(|&file| std::fs::read_to_string(file).context(file.to_owned()));
+    parse(&texts.collect::<Result<Vec<_>>>()?.join("\n")).with_context(|| files.join(" or "))
 }
 
 /// The lines that are neither empty nor comments.
@@ -37,5 +47,11 @@ mod tests {
         for text in ["--seed 7", "a: --faults kill", "a: --seed x", "a: --seed 1\na: --seed 2"] {
             assert!(parse(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn the_files_are_valid_together() {
+        let paths = [FILE, DEEP_FILE].map(|file| format!("../../{file}"));
+        load(&paths.each_ref().map(String::as_str)).unwrap();
     }
 }

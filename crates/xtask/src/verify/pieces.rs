@@ -45,6 +45,7 @@ enum Kind {
     ClusterTier,
     Lint,
     RustTests,
+    Scenarios,
     Seeds,
     Suites(&'static str),
     Upgrade(Release),
@@ -83,8 +84,11 @@ fn piece(name: impl Into<String>, minutes: u64, kind: Kind) -> Piece {
 
 /// What the deep tier adds to the cluster tier.
 fn deep() -> Vec<Piece> {
-    let mut pieces =
-        vec![piece("rust-tests", 40, Kind::RustTests), piece("seeds", 20, Kind::Seeds)];
+    let mut pieces = vec![
+        piece("rust-tests", 40, Kind::RustTests),
+        piece("scenarios", 10, Kind::Scenarios),
+        piece("seeds", 20, Kind::Seeds),
+    ];
     for group in e2e::groups() {
         pieces.push(piece(group, 25, Kind::Suites(group)));
     }
@@ -164,7 +168,7 @@ impl Piece {
                 tiers::build_cluster_tier()
             }
             Kind::RustTests => cargo("build --workspace --all-targets"),
-            Kind::Seeds => Program::OfTests.build(),
+            Kind::Scenarios | Kind::Seeds => Program::OfTests.build(),
             Kind::Suites(_) => {
                 install_packages("deep")?;
                 cargo("build --workspace --bins --example million")
@@ -209,6 +213,7 @@ impl Piece {
             }
             Kind::Lint => crate::lint(&mut Stages::default()),
             Kind::RustTests => complete(&tiers::deep_rust_tests(seed)?),
+            Kind::Scenarios => sim::run_scenarios(Program::OfTests, ""),
             Kind::Seeds => harnesses::sweep(Program::OfTests, seed, DEEP_SEEDS, None, figures),
             Kind::Suites(group) => complete(&e2e::group(group)?),
             Kind::Upgrade(release) => {

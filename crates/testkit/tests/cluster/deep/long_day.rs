@@ -192,7 +192,7 @@ async fn a_day_of_splits_kills_moves_and_a_power_cut_loses_nothing_and_all_repli
     ledger.join(cut_under_load(&mut cluster).await);
     settled(&cluster, |voters| !voters.contains(&first[2]) && voters.len() == 3).await;
     // Every replica must know the final voters too.
-    crate::replicas::settled(&cluster, |_| true).await;
+    super::replicas::settled(&cluster, |_| true).await;
     assert_eq!(ledger.losses(&client_of(&cluster)).await, Vec::<String>::new());
     audit_finds_nothing(&cluster).await;
     let all = replicas(&cluster).await;

@@ -1,8 +1,8 @@
 //! A backup of the metadata is of one moment of all ranges, and whole or refused; a cluster that has lost its metadata goes
 //! on from it, and deletes nothing of what was written since (D2).
 
+use super::moves::{disks_of, fill, is_empty, map_of, running, settled};
 use crate::common::{BUCKET, Ledger, client_of, machine};
-use crate::moves::{disks_of, fill, is_empty, map_of, running, settled};
 use ashlar::adoption::{Adoption, adopt};
 use ashlar::audit::AuditReport;
 use ashlar::backup::{restore_to, save, verify};

@@ -164,7 +164,7 @@ async fn shards_are_spread(cluster: &TestCluster) {
         }
     };
     tokio::time::timeout(PATIENCE, recoding).await.expect("something keeps the code of one node");
-    crate::moves::settled(cluster, |_| true).await;
+    super::moves::settled(cluster, |_| true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,7 +1,7 @@
 //! What goes on behind the foreground is seen, and stands still when an operator wants it so, also after a power cut of all.
 
+use super::moves::{change, disks_of, fill, is_empty, map_of, running, settled};
 use crate::common::{client_of, member};
-use crate::moves::{change, disks_of, fill, is_empty, map_of, running, settled};
 use ashlar::disk_change::DiskStep;
 use ashlar::jobs::{ChangePause, JobsReport};
 use ashlar_host::CutStyle;
