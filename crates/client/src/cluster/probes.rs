@@ -1,7 +1,7 @@
 //! Finds out in the background which metadata nodes are unreachable, so that requests need not time out on each in turn.
 //!
 //! Nodes are probed only while a call is slow or is being relayed, or a shard write stalls. The result affects only which
-//! nodes a call or a read asks first.
+//! nodes a call or a read asks first, and when a read is hedged.
 
 use super::inner::Inner;
 use ashlar_host::Monotonic;

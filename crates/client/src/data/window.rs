@@ -353,7 +353,7 @@ impl<'a> Window<'a> {
         self.fetches.push(fetching.boxed());
     }
 
-    /// Requests the band from as many further slots as decoding needs, the slow ones last.
+    /// Requests the band from as many further slots as decoding needs. Slow ones come after the others, and unreachable ones last.
     fn fetch_bands(&mut self, first: bool) {
         let expected = |slot: &Slot| !self.failed.contains(*slot) && !self.slow.contains(*slot);
         let answered = self.slow.iter().filter(|slot| self.has_band(*slot)).count();
@@ -365,7 +365,7 @@ impl<'a> Window<'a> {
         let is_late =
             |slot: Slot| self.slow.contains(slot) || (first && self.slow_disk(slot).is_some());
         let mut slots = Vec::from_iter(self.extent.profile.slots());
-        slots.sort_by_cached_key(|&slot| (is_late(slot), self.is_unreachable(slot)));
+        slots.sort_by_cached_key(|&slot| (self.is_unreachable(slot), is_late(slot)));
         for slot in slots {
             let useless = self.failed.contains(slot) || self.band_asked.contains(slot);
             if lacking == 0 || useless {
@@ -568,8 +568,13 @@ pub(super) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lost_shard_is_decoded_from_reachable_nodes() {
+    async fn a_lost_shard_is_decoded_from_reachable_nodes_even_if_one_is_slow() {
         let (inner, extent) = client_and_extent(&[2]).await;
+        for (disk, ms) in [(4, 500), (1, 1), (3, 1)].repeat(100) {
+            inner.health.read_took(DiskId(disk), Duration::from_millis(ms));
+        }
+        inner.health.compare_reads();
+        assert!(inner.health.is_slow(DiskId(4)));
         let mut window = Window::new(inner, (&extent, geometry(&extent).unwrap()), 0, 100);
         window.failed.insert(Slot(0));
         window.fetch_bands(true);
