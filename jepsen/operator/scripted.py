@@ -19,7 +19,7 @@ from model import ABSENT, BUCKETS, ERASURE_CODED, Name, Register, digest
 from store import Store
 
 SCRIPTS: dict[str, Callable[[Store], None]] = {}
-# The names of the scripts that CI leaves to the deep tier.
+# The names of the long scripts.
 DEEP: set[str] = set()
 NOBODY = 65534
 

@@ -59,7 +59,12 @@ pub(super) const GROUPS: &[Group] = &[
     ),
     deep(
         "deep-sites",
-        &[script("replication-remote", 150, IdleMachine), script("sites-demo", 245, IdleMachine)],
+        &[
+            script("replication-faults", 50, Load(90)),
+            script("sites", 80, Load(100)),
+            script("replication-remote", 150, IdleMachine),
+            script("sites-demo", 245, IdleMachine),
+        ],
     ),
     deep(
         "deep-integrations",
@@ -82,7 +87,13 @@ pub(super) const GROUPS: &[Group] = &[
             script("hung-disks", 360, IdleMachine),
         ],
     ),
-    deep("deep-operator", &[operator("operator-long", "--deep", 8, 300, Load(50))]),
+    deep(
+        "deep-operator",
+        &[
+            operator("operator", "--scripted --seeds 3,73,93,120", 13, 150, Load(25)),
+            operator("operator-long", "--deep", 8, 300, Load(50)),
+        ],
+    ),
     deep("deep-incidents", &[operator("incidents", "--seeds 1000-1019", 10, 300, Load(50))]),
     deep(
         "deep-packages",
@@ -134,7 +145,6 @@ const CLUSTER: &[Suite] = &[
     // Last, because it verifies the metadata that the others have written, and adds a disk.
     on_demo("commands", "commands.py", 30),
     harness("kill", "ashlar-kill --short", 130, IdleMachine),
-    operator("operator", "--scripted --seeds 3,73,93,120", 13, 150, Load(25)),
     script("access-logs", 10, Load(30)),
     // Expects a healthy status right after a write; a slow disk or node would degrade it.
     script("admin", 40, IdleMachine),
@@ -155,11 +165,9 @@ const CLUSTER: &[Suite] = &[
     script("provision", 60, Load(80)),
     script("quotas", 30, Load(20)),
     script("replication", 60, Load(80)),
-    script("replication-faults", 50, Load(90)),
     script("request-cost", 50, IdleMachine),
     script("revocation", 60, Load(70)),
     script("search", 10, Load(40)),
-    script("sites", 80, Load(100)),
     script("storage-classes", 30, Load(20)),
     script("transforms", 10, Load(40)),
     script("usage", 20, Load(20)),
