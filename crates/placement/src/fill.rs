@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Rebalancing starts when a disk deviates from its share by this fraction, and by [`START_BYTES`].
 const START: f64 = 0.08;
-/// Smaller deviations are the chance placement of a few extents.
-const START_BYTES: f64 = 8.0 * 1024.0 * 1024.0;
+/// Smaller deviations come and go with a few seconds of writes and their garbage, above all while a disk is offline.
+const START_BYTES: f64 = 256.0 * 1024.0 * 1024.0;
 /// A disk is filled until it lacks at most this fraction of its share.
 const STOP: f64 = 0.025;
 /// Where no slot fits, the best move is chosen among this many disks that offer one.

@@ -6,7 +6,7 @@ use crate::clusters::{add_disk, add_node, apply, cluster, planned};
 use ashlar_placement::{
     Devices, MoveLimits, Planner, Reach, Settings, SlotSizes, outlook, validate,
 };
-use ashlar_types::{ClusterMap, Disk, DiskId, DiskState, NodeId, PgId, Profile, Slot};
+use ashlar_types::{ClusterMap, Disk, DiskId, DiskState, NodeId, PgId, Profile, Slot, WorkKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
@@ -61,12 +61,17 @@ impl Figures {
 impl Model {
     /// A cluster that is half full.
     fn new(nodes: usize, terabytes: &[u64]) -> Self {
+        let mut model = Self::empty(nodes, 1, terabytes);
+        model.write_up_to(50);
+        model
+    }
+
+    fn empty(disks: usize, per_node: usize, terabytes: &[u64]) -> Self {
         let sizes = SlotSizes::default();
         let mut model =
             Self { map: cluster(&[]), sizes, filling: BTreeSet::new(), slots_at_once: 4 };
-        model.add(nodes, 1, terabytes);
+        model.add(disks, per_node, terabytes);
         model.map = planned(model.map);
-        model.write_up_to(50);
         model
     }
 
@@ -139,6 +144,17 @@ impl Model {
             *sizes.entry(id).or_default() += shard_bytes;
         }
         self.sizes = sizes.into_iter().collect();
+    }
+
+    /// Six nodes with two disks each, of which one is lost. Only the groups of one other disk have data: `bytes` per disk at most.
+    fn skewed_and_degraded(bytes: u64) -> Self {
+        let mut model = Self::empty(12, 2, EQUAL);
+        model.lose_oldest_disk();
+        let full = model.disks().last().expect("there are disks").id;
+        let groups = || model.map.groups_of(Profile::RS_4_2).filter(|group| group.names(full));
+        let slot_bytes = bytes / groups().count() as u64;
+        model.sizes = groups().map(|group| (group.id, slot_bytes)).collect();
+        model
     }
 
     /// Plans and moves in rounds, as the root leader does, until nothing is left.
@@ -299,6 +315,35 @@ fn writes_and_deletions_cause_few_moves() {
         assert!(moved * 100 <= written * percent_max, "{moved} bytes moved, {written} written");
         assert!(model.map.groups.len() <= 2 * groups, "{} groups", model.map.groups.len());
     }
+}
+
+/// While a disk is offline, writes avoid its groups and so favour some of the other disks.
+#[test]
+fn a_short_burst_of_uneven_writes_starts_no_rebalance() {
+    let kinds = |bytes| -> Vec<WorkKind> {
+        let model = Model::skewed_and_degraded(bytes);
+        let jobs = outlook(&model.map, MoveLimits::default(), &model).jobs;
+        jobs.iter().map(|job| job.cause.kind).collect()
+    };
+    assert_eq!(kinds(200 << 20), [WorkKind::Rebuild]);
+    assert!(kinds(2 << 30).contains(&WorkKind::Rebalance));
+}
+
+#[test]
+fn rebalancing_does_not_occupy_a_group_that_waits_for_its_rebuild() {
+    let model = Model::skewed_and_degraded(1 << 40);
+    let mut rebalanced = 0;
+    for to_a_disk in 1..8 {
+        let limits = MoveLimits { to_a_disk, from_a_disk: 64 };
+        for step in outlook(&model.map, limits, &model).steps {
+            let group = &model.map.groups[&step.group];
+            if model.map.cause_of_move(group, step.slot).0.kind == WorkKind::Rebalance {
+                assert!(group.homes.iter().all(|&home| model.map.is_read(home)), "{step:?}");
+                rebalanced += 1;
+            }
+        }
+    }
+    assert!(rebalanced > 0, "intact groups are still rebalanced");
 }
 
 #[test]
