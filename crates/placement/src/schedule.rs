@@ -200,7 +200,7 @@ pub fn outlook(map: &ClusterMap, limits: MoveLimits, reach: &dyn Reach) -> Outlo
     let mut steps: Vec<SlotMove> = cancellations(map).collect();
     let mut touched: BTreeSet<PgId> = steps.iter().map(|step| step.group).collect();
     let (mut counts, mut jobs) = (MoveCounts::of(map, reach), Jobs::of(map, reach.sizes()));
-    // A group moves one slot at a time, so a rebalancing move would delay a rebuild that is only waiting for its turn.
+    // A group moves one slot at a time, so any other move would delay a rebuild that is only waiting for its turn.
     let mut queued_rebuilds = BTreeSet::new();
     for (id, slot, to) in wanted {
         let Some(group) = map.groups.get(&id) else { continue };
@@ -218,7 +218,7 @@ pub fn outlook(map: &ClusterMap, limits: MoveLimits, reach: &dyn Reach) -> Outlo
             job.waits(DISK_OFFLINE);
         } else if !may_begin(map, group, slot)
             || !counts.have_capacity(to, home, limits)
-            || (cause.kind == WorkKind::Rebalance && queued_rebuilds.contains(&id))
+            || (cause.kind != WorkKind::Rebuild && queued_rebuilds.contains(&id))
             || !touched.insert(id)
         {
             if cause.kind == WorkKind::Rebuild {

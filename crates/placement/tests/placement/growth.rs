@@ -330,20 +330,25 @@ fn a_short_burst_of_uneven_writes_starts_no_rebalance() {
 }
 
 #[test]
-fn rebalancing_does_not_occupy_a_group_that_waits_for_its_rebuild() {
-    let model = Model::skewed_and_degraded(1 << 40);
-    let mut rebalanced = 0;
-    for to_a_disk in 1..8 {
-        let limits = MoveLimits { to_a_disk, from_a_disk: 64 };
-        for step in outlook(&model.map, limits, &model).steps {
-            let group = &model.map.groups[&step.group];
-            if model.map.cause_of_move(group, step.slot).0.kind == WorkKind::Rebalance {
-                assert!(group.homes.iter().all(|&home| model.map.is_read(home)), "{step:?}");
-                rebalanced += 1;
+fn other_moves_do_not_occupy_a_group_that_waits_for_its_rebuild() {
+    for (kind, state) in
+        [(WorkKind::Rebalance, DiskState::Healthy), (WorkKind::Drain, DiskState::Draining)]
+    {
+        let mut model = Model::skewed_and_degraded(1 << 40);
+        model.map.disks.values_mut().last().expect("there are disks").state = state;
+        let mut started = 0;
+        for to_a_disk in 1..8 {
+            let limits = MoveLimits { to_a_disk, from_a_disk: 64 };
+            for step in outlook(&model.map, limits, &model).steps {
+                let group = &model.map.groups[&step.group];
+                if model.map.cause_of_move(group, step.slot).0.kind == kind {
+                    assert!(group.homes.iter().all(|&home| model.map.is_read(home)), "{step:?}");
+                    started += 1;
+                }
             }
         }
+        assert!(started > 0, "no {kind:?} of an intact group");
     }
-    assert!(rebalanced > 0, "intact groups are still rebalanced");
 }
 
 #[test]
