@@ -331,24 +331,23 @@ fn a_short_burst_of_uneven_writes_starts_no_rebalance() {
 
 #[test]
 fn other_moves_do_not_occupy_a_group_that_waits_for_its_rebuild() {
-    for (kind, state) in
-        [(WorkKind::Rebalance, DiskState::Healthy), (WorkKind::Drain, DiskState::Draining)]
-    {
+    let mut started = BTreeSet::new();
+    for draining in 0..11 {
         let mut model = Model::skewed_and_degraded(1 << 40);
-        model.map.disks.values_mut().last().expect("there are disks").state = state;
-        let mut started = 0;
-        for to_a_disk in 1..8 {
+        let disk = model.disks().nth(draining).expect("eleven disks are left").id;
+        model.map.disks.get_mut(&disk).expect("known").state = DiskState::Draining;
+        for to_a_disk in [1, 2, 8, 32] {
             let limits = MoveLimits { to_a_disk, from_a_disk: 64 };
             for step in outlook(&model.map, limits, &model).steps {
                 let group = &model.map.groups[&step.group];
-                if model.map.cause_of_move(group, step.slot).0.kind == kind {
-                    assert!(group.homes.iter().all(|&home| model.map.is_read(home)), "{step:?}");
-                    started += 1;
-                }
+                let kind = model.map.cause_of_move(group, step.slot).0.kind;
+                let is_intact = group.homes.iter().all(|&home| model.map.is_read(home));
+                assert!(is_intact || kind == WorkKind::Rebuild, "{kind:?}: {step:?}");
+                started.insert(kind);
             }
         }
-        assert!(started > 0, "no {kind:?} of an intact group");
     }
+    assert_eq!(started, [WorkKind::Rebuild, WorkKind::Drain, WorkKind::Rebalance].into());
 }
 
 #[test]
