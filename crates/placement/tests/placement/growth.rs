@@ -297,7 +297,8 @@ fn new_disks_get_slots_and_data_when_little_is_stored() {
 
 #[test]
 fn writes_and_deletions_cause_few_moves() {
-    const SHARD_BYTES: u64 = 4 << 20;
+    // Large enough that, in both cases, the fraction and not the bytes decides when rebalancing starts.
+    const SHARD_BYTES: u64 = 128 << 20;
     for (extents, percent_max) in [(200, 10), (2000, 1)] {
         let (mut model, mut moved) = (Model::new(12, EQUAL), 0);
         let groups = model.map.groups.len();
