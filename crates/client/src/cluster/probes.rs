@@ -70,10 +70,13 @@ impl Probes {
 }
 
 impl Inner {
-    /// Whether the disk's node has missed a recent probe. Pings take seconds longer to show that.
+    /// Whether the disk's node has missed a recent probe. Pings take seconds longer to show that. Probes are never relayed,
+    /// so they say nothing about a node whose shard traffic is.
     pub(crate) fn is_on_unreachable_node(&self, map: &ClusterMap, disk: DiskId) -> bool {
         let now = self.host.clock.now();
-        map.node_of(disk).is_some_and(|node| self.probes.is_unreachable(&node.address, now))
+        map.node_of(disk).is_some_and(|node| {
+            self.probes.is_unreachable(&node.address, now) && !self.dialer.is_relayed(&node.address)
+        })
     }
 
     pub(crate) fn probe_metadata_nodes(&self) {
@@ -107,6 +110,48 @@ impl Inner {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ClientConfig;
+    use ashlar_host::{Fabric, Passage, SimHost, Weather};
+    use ashlar_types::{Disk, DiskState, Node, NodeId};
+    use ashlar_wire::{Authority, Dialer, Security};
+    use std::net::IpAddr;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_disk_is_reachable_once_its_shard_traffic_is_relayed() {
+        let (fabric, authority) =
+            (Fabric::new(1, Weather::default()), Authority::create().unwrap());
+        let ip = |node: u8| IpAddr::from([127, 0, 0, node]);
+        let address = move |node| format!("{}:7400", ip(node));
+        let mut clients = Vec::new();
+        for node in 1..=3 {
+            let (host, life) = SimHost::new(&fabric, ip(node), node.into()).boot();
+            let credentials = authority.issue(&format!("node-{node}")).unwrap();
+            let security = Security::mutual(&credentials).unwrap();
+            let dialer = Dialer::new(host.clone(), &security);
+            let others = move || (1..=3).filter(|&other| other != node).map(address).collect();
+            let router = dialer.enable_relays(others);
+            let listener = host.network.listen(&address(node)).await.unwrap();
+            drop(life.spawn(ashlar_wire::serve(host.clone(), listener, security, router)));
+            let config = ClientConfig::new(vec![], NodeId(node.into()), 1);
+            clients.push(Inner::new(host, dialer, config));
+        }
+        let (client, mut map, id, node) =
+            (&clients[0], ClusterMap::default(), DiskId(1), NodeId(3));
+        let (name, zone, roles, incarnation) = (String::new(), String::new(), Vec::new(), 1);
+        map.nodes
+            .insert(node, Node { id: node, name, zone, address: address(3), roles, incarnation });
+        let state = DiskState::Healthy;
+        map.disks.insert(id, Disk { id, node, capacity_bytes: 1, incarnation, state });
+
+        fabric.set_passage(ip(1), ip(3), Passage::Held);
+        client.probe([address(3)]);
+        client.host.clock.sleep(ANSWER_WITHIN).await;
+        assert!(client.is_on_unreachable_node(&map, id));
+        client.dialer.check_route(&address(3));
+        client.host.clock.sleep(Duration::from_secs(1)).await;
+        assert!(client.probes.is_unreachable(&address(3), client.host.clock.now()));
+        assert!(!client.is_on_unreachable_node(&map, id));
+    }
 
     #[test]
     fn a_node_is_unreachable_until_it_answers_or_probing_stops() {

@@ -44,8 +44,9 @@ impl Dialer {
         tunnel::router(self.0.host.clone(), self.0.routing.get_or_init(new).members.clone())
     }
 
-    /// Whether new connections to `address` use a relay.
-    pub(crate) fn is_relayed(&self, address: &str) -> bool {
+    /// Whether new connections for shard traffic to `address` use a relay.
+    #[doc(hidden)]
+    pub fn is_relayed(&self, address: &str) -> bool {
         self.peer(address).route.relay.is_some()
     }
 
