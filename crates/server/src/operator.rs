@@ -5,7 +5,8 @@
 //! member's directory.
 
 mod client;
-mod confirmed_overview;
+#[doc(hidden)]
+pub mod confirmed_overview;
 pub mod detach;
 pub mod disk_add;
 pub mod disk_replace;

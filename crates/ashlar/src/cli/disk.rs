@@ -16,6 +16,7 @@ use ashlar_api::devices::{DISK_CLASSES, SET_DISK_CLASS, SetDiskClass};
 use ashlar_api::disk_health::DISK_HEALTH;
 use ashlar_control::overview::mount_point;
 use ashlar_host::Host;
+use ashlar_server::operator::confirmed_overview::confirmed_overview;
 use ashlar_server::operator::node_removal::removal_warning;
 use ashlar_types::DiskId;
 use clap::{Args, Subcommand};
@@ -119,7 +120,12 @@ enum DiskVerb {
 pub(crate) async fn run(host: Host, args: DiskArgs) -> Result<()> {
     let member = member(&host, &args.ask)?;
     let json = args.ask.json;
-    let (overview, is_local) = (member.overview().await?, args.ask.endpoint()?.is_none());
+    // Only a node's reply lists its directories, so a lost ping would hide them.
+    let overview = match args.verb {
+        DiskVerb::Ls => member.overview().await?,
+        _ => confirmed_overview(|| member.overview()).await?,
+    };
+    let is_local = args.ask.endpoint()?.is_none();
     let path = |name: &str| {
         if is_local { local_path(&host, &overview, name) } else { Ok(name.to_owned()) }
     };

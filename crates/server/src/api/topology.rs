@@ -1,6 +1,7 @@
 //! Lists and changes nodes and disks.
 
 use crate::api::services::{Routes, Services, failed, refused, rejected};
+use crate::operator::confirmed_overview::confirmed_overview;
 use crate::operator::disk_add::{self, Addition};
 use crate::operator::node_removal::{self, Next};
 use crate::operator::operations::{
@@ -290,7 +291,12 @@ pub(super) async fn find_disk(
     name: &str,
     dry_run: bool,
 ) -> Result<DiskId, ApiError> {
-    let disk = select::disk_named(&overview(services).await?, name).map_err(ApiError::not_found)?;
+    // Only a node's reply lists its directories, so a lost ping would hide them.
+    let overview = match name.parse::<DiskId>() {
+        Ok(_) => overview(services).await?,
+        Err(_) => confirmed_overview(|| overview(services)).await?,
+    };
+    let disk = select::disk_named(&overview, name).map_err(ApiError::not_found)?;
     log_subject(call, disk, dry_run);
     Ok(disk)
 }

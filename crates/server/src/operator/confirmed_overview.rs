@@ -1,13 +1,12 @@
-//! An overview for commands that refuse to work with an unreachable node.
+//! An overview for commands that refuse to work with an unreachable node, or that look up a disk by its directory.
 
 use crate::operator::Overview;
-use anyhow::Result;
 use ashlar_types::{NodeId, Role};
 
 /// Reads the overview, and once more if a data node has not answered. A stall of the member loses one ping to healthy nodes too.
-pub(super) async fn confirmed_overview<F>(read: impl Fn() -> F) -> Result<Overview>
+pub async fn confirmed_overview<F, E>(read: impl Fn() -> F) -> Result<Overview, E>
 where
-    F: Future<Output = Result<Overview>>,
+    F: Future<Output = Result<Overview, E>>,
 {
     let first = read().await?;
     let mut data_nodes = first.map.nodes.values().filter(|node| node.roles.contains(&Role::Data));
@@ -44,7 +43,7 @@ mod tests {
                 ..PingReply::default()
             };
             let nodes = answering[round].iter().map(reply).collect();
-            ready(Ok(Overview { map: map.clone(), nodes }))
+            ready(anyhow::Ok(Overview { map: map.clone(), nodes }))
         };
         let overview = confirmed_overview(read).await.unwrap();
         ids.iter().map(|&id| overview.answer_of(id).map(|reply| reply.incarnation)).collect()
