@@ -136,15 +136,16 @@ pub fn mounts_below(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(points.filter(|point| point.starts_with(dir)).collect())
 }
 
+/// Omits devices that were detached while in use. They disappear by themselves at any moment, and a second detach would then fail.
 fn loop_devices_below(dir: &Path) -> Result<Vec<PathBuf>> {
     let table = run(Command::new("losetup").args([
         "--list",
         "--noheadings",
         "--raw",
         "--output",
-        "NAME,BACK-FILE",
+        "AUTOCLEAR,NAME,BACK-FILE",
     ]))?;
-    let lines = table.lines().filter_map(|line| line.split_once(' '));
+    let lines = table.lines().filter_map(|line| line.strip_prefix("0 ")?.split_once(' '));
     Ok(lines
         .filter(|(_, image)| Path::new(image).starts_with(dir))
         .map(|(device, _)| PathBuf::from(device))
